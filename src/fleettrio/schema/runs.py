@@ -29,6 +29,7 @@ __all__ = (
     "DownloadRun",
     "EarlierWork",
     "ExtraOptions",
+    "GapTests",
     "GitRules",
     "ListRuns",
     "MergedRun",
@@ -163,6 +164,15 @@ class GitRules(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     settings: dict[Line, Line] = {}
 
 
+class GapTests(msgspec.Struct, forbid_unknown_fields=True):
+    """The failing tests with which a verifier has shown the gaps of a task."""
+
+    lines: list[str]
+    """What follows `gap:` in each of its lines."""
+    files: list[tuple[bytes, str, bytes]] = []
+    """The path, mode and contents of each file. Empty if they are too large to carry to another run."""
+
+
 class EarlierWork(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """What the earlier runs of a task file mean for its items."""
 
@@ -174,6 +184,8 @@ class EarlierWork(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Those among them that were dropped."""
     left: dict[Line, str] = {}
     """By key, what to add to an item's text: the rest of its work, its follow-ups, or why it has failed."""
+    gaps: dict[Line, list[GapTests]] = {}
+    """By key, the gaps that are still open."""
 
 
 class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
@@ -184,6 +196,8 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     project_name: Line
     base: Commit
     """A commit that `project.import` has put on the host."""
+    branch: Line = ""
+    """The caller's branch, for which the work is meant. Empty for a detached `HEAD`."""
     tasks: Annotated[list[NewTask], Meta(max_length=MAX_TASKS)]
     options: RunOptions
     omitted: list[Line] = []
@@ -262,7 +276,7 @@ class ListRuns(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Combined(msgspec.Struct):
-    """The merge of the tasks that succeeded. All fields are null if there is none."""
+    """The caller's commit, and then one commit for each task that succeeded. All fields are null if there is none."""
 
     branch: str | None = None
     """Empty while one of its tasks is held."""
@@ -291,7 +305,7 @@ class RunSummary(msgspec.Struct, kw_only=True):
     reason: str
     """While `starting`: `other-check` (it waits for one), `broken-sources`, `setup`, `check` or `agents`.
 
-    While `running`: `combining`, `verifying`, `repairing` or empty. Otherwise the cause.
+    While `running`: `combining`, `settling`, `verifying`, `repairing` or empty. Otherwise the cause.
     """
     created_at: int
     since: int
@@ -302,7 +316,11 @@ class RunSummary(msgspec.Struct, kw_only=True):
     """The number of tasks in each state."""
     combined: Combined
     exit_code: int
-    """That of `fleettrio review`."""
+    """That of `fleettrio review`, as far as the host can tell without the caller's branch."""
+    branch: str = ""
+    """The caller's branch, for which the work is meant. Empty if the run does not know it."""
+    head: str = ""
+    """The caller's commit on which the combined work stands: `base`, or that of the last update."""
     is_stopped: bool = False
     """Whether the operator's last command was `stop`."""
 
@@ -398,7 +416,7 @@ class Verification(msgspec.Struct):
     lines: str = ""
     """Its lines about the task."""
     missing: str = ""
-    """Why there is no verdict: `cancelled`, `no-agent`, `left-out`, `no-verdict`, `edited-source` or another reason."""
+    """Why there is no verdict: `cancelled`, `no-agent`, `no-verdict`, `edited-source` or another reason."""
     repaired_by: str = ""
     """The agent that was asked to close its gaps."""
     repair: Addition | None = None
@@ -406,7 +424,10 @@ class Verification(msgspec.Struct):
     tests: Addition | None = None
     """The failing tests of a `gap`."""
     repair_failure: str = ""
-    """Why the combined work lacks the repair of a `gap`, in the terms of a task's `combined`, `reason` or `state`."""
+    """Why the repair has not closed a `gap`, in the terms of a task's `combined`, `reason` or `state`.
+
+    `disputed` means that the repair has removed or changed the test.
+    """
 
 
 class RunTask(msgspec.Struct, kw_only=True):
@@ -448,8 +469,10 @@ class RunTask(msgspec.Struct, kw_only=True):
     """If it is `blocked`, the tasks whose failure, cancellation or drop is the cause."""
     origin: str | None = None
     """The commit from which its changes are measured."""
+    combined_commits: list[str] = []
+    """Its commit in the combined work, and those of its repairs."""
     settled: bool = False
-    """Whether an agent has merged it with other tasks, because it conflicted or broke the check."""
+    """Whether the combined work has it in a form that an agent has made, because it conflicted or broke the check."""
     resolved: list[str] = []
     """The files whose conflicts its agent has resolved: in a settlement, a follow-up, or the merge of predecessors."""
     conflicts: list[str] = []
@@ -465,23 +488,25 @@ class RunTask(msgspec.Struct, kw_only=True):
     needs_person: str = ""
     """What its agent has marked as work that only a person can do."""
     decision: str | None = None
-    """`held`, `undone`, `unfinished` or `gap` while a person must decide about it, and then `accepted`."""
+    """`held`, `undone`, `unfinished`, `gap` or `unverified` until a person has decided, and then `accepted`."""
     to_decide: list[str] = []
-    """The causes of an open decision that the host knows: any of `tests`, `undone`, `unfinished` and `gap`."""
+    """The open causes that the host knows: `tests`, `lines`, `undone`, `unfinished`, `gap` or `unverified`."""
     changed_lines: str = ""
-    """If it is held for its tests, the start of `TaskDetail.changed_lines`."""
+    """If it is held for `tests` or `lines`, the start of `TaskDetail.changed_lines`."""
     undone_by: int = 0
-    """The task that has removed all its changes from the combined work, or 0."""
+    """The task that has removed all its changes from the combined work. It is 0 if none has, or if the caller has."""
     overwrites: list[str] = []
     """The ignored files of the caller's clone that merging it replaces. Only `fleettrio review` fills in this."""
+    collisions: list[str] = []
+    """Likewise, its paths that differ from another only in case, if the caller's disk cannot tell them apart."""
     saved_in: str = ""
-    """Likewise, the folder with copies of those files, once it is accepted."""
+    """The folder with copies of the files in `overwrites`, once it is accepted."""
     withheld: list[str] = []
     """The commands that show, on the host, the kept work that has a secret and is therefore never fetched."""
     changed_settings: list[str] = []
     """Its client's files and folders of settings that changed while it worked, and that its agent could write."""
     is_update: bool = False
-    """Whether it is the merge of the caller's branch. That is listed only if it has needed an agent."""
+    """Whether it is an update that release 0.7.0 has stored as a task."""
     taken_over_from: list[str] = []
     """The agents whose failing work a later attempt has continued."""
     verified: str | None = None
@@ -523,7 +548,7 @@ class Part(msgspec.Struct, kw_only=True, omit_defaults=True):
     n: int
     """The number of its task."""
     key: str
-    """That of its item. Empty for the follow-up of an update."""
+    """That of its item. Empty for the follow-up of an update of release 0.7.0."""
     context: str = ""
     """A digest of the item's context."""
     state: Literal["succeeded", "no-change", "open", "dropped", "removed"]
@@ -538,6 +563,8 @@ class Part(msgspec.Struct, kw_only=True, omit_defaults=True):
     """Those that it has answered or, without a commit, has yet to answer."""
     left: str = ""
     """What its agent has left undone, unless that was accepted."""
+    gaps: list[GapTests] = []
+    """Those that await a decision."""
     is_rest: bool = False
     """Whether it only finishes the work of an earlier run."""
     failure: str = ""
@@ -613,7 +640,7 @@ class TaskDetail(msgspec.Struct, kw_only=True):
     """The end of the output of its last check or, if it breaks the combined branch, of that one."""
     files: list[str]
     changed_lines: str = ""
-    """Its changes to existing tests and to what defines the check, as a patch."""
+    """The lines for which it is held, or else its changes to existing tests and to the check, as a patch."""
     settlement: str = ""
     """The answer of its last settlement, if that is part of its result or has failed to bring it in."""
     merge_changes: str = ""
@@ -652,14 +679,17 @@ class ChangeTask(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class UpdateRun(msgspec.Struct, forbid_unknown_fields=True):
-    """Merge a commit of the caller's into the combined work. `run.upload` has sent a git pack with its history."""
+    """Replay the tasks on a commit of the caller's. `run.upload` has sent a git pack with its history."""
 
     host: Line
     run: Line
     transfer: Line
     commit: Commit
     branch: Line
-    """The name by which the caller knows the commit."""
+    """The caller's branch that has the commit. The run records it."""
+    merged: Annotated[list[Commit], Meta(max_length=100 * MAX_TASKS)] = []
+    reverted: Annotated[list[Commit], Meta(max_length=100 * MAX_TASKS)] = []
+    """The `commit` of each `Part` that the branch has, and of each that it has had and lost. Neither is replayed."""
 
 
 class PackRun(msgspec.Struct, forbid_unknown_fields=True):

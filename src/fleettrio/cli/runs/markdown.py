@@ -10,7 +10,9 @@ import textwrap
 from collections.abc import Iterator
 
 from fleettrio.cli.common.display import clean_unframed, one_line
+from fleettrio.cli.runs.position import describe_position
 from fleettrio.cli.runs.view import conversation_of
+from fleettrio.runs.laptop.assessing import Assessment
 from fleettrio.runs.wording.decisions import Decision, lists_of
 from fleettrio.runs.wording.remarks import diff_size, remarks_of
 from fleettrio.runs.wording.status import status_of, task_list, verdict_of
@@ -24,9 +26,9 @@ _BLOCK_LIMITS = (MAX_LENGTH, MAX_TEXT // 4, 4_000, 2_000, 1_000, 500, 200)
 _COLUMNS = 100
 
 
-def as_markdown(view: RunView, details: list[TaskDetail]) -> tuple[str, bool]:
+def as_markdown(view: RunView, details: list[TaskDetail], assessment: Assessment) -> tuple[str, bool]:
     """Return the report, and whether it is whole. The longest blocks are cut, with a mark, to fit `MAX_LENGTH`."""
-    head = [*_head(view)]
+    head = [*_head(view, assessment)]
     for limit in _BLOCK_LIMITS:
         text = "\n\n".join((*head, *(part for detail in details for part in _task(detail, limit) if part)))
         if len(text) < MAX_LENGTH:
@@ -34,7 +36,7 @@ def as_markdown(view: RunView, details: list[TaskDetail]) -> tuple[str, bool]:
     return text, limit == _BLOCK_LIMITS[0]
 
 
-def _head(view: RunView) -> Iterator[str]:
+def _head(view: RunView, assessment: Assessment) -> Iterator[str]:
     run = view.summary
     yield f"## Run {_span(run.name)}"
     is_ready = run.state == "finished" and run.combined.commit
@@ -42,6 +44,11 @@ def _head(view: RunView) -> Iterator[str]:
         yield f"The combined branch, at {_span((run.combined.commit or '')[:12])}, {verdict_of(view)}."
     else:
         yield "**There is no combined branch to merge.**" if run.state == "finished" else "**The run is unfinished.**"
+    if position := describe_position(assessment.position):
+        yield f"**It is out of date:** {_span(position)}"
+    if assessment.overwrites:
+        yield f"**It is held:** {_span('merging it overwrites ' + ', '.join(assessment.overwrites))}"
+
     usage = total_usage(view)
     facts = {"State": status_of(view), "Check": view.options.check, "Usage": describe_usage(usage) if usage else ""}
     facts["Verification"] = "; ".join(coverage_of(view))
@@ -75,7 +82,7 @@ def _task(detail: TaskDetail, limit: int) -> Iterator[str]:
     yield "\n".join(f"- {name}: {_span(fact)}" for name, fact in facts.items() if fact)
     blocks = [*conversation_of(detail), ("answer of the settlement", detail.settlement)]
     if task.decision:
-        blocks.append(("changes to tests and the check", detail.changed_lines))
+        blocks.append(("the changed lines", detail.changed_lines))
     blocks.append((f"changed files ({diff_size(task)})", "\n".join(detail.files)))
     for heading, text in blocks:
         if text.strip():

@@ -1,16 +1,18 @@
 """Print what a run needs decided, its table and the next commands. Text from tasks passes the sanitiser."""
 
-from collections.abc import Callable
+import shlex
+from collections.abc import Callable, Sequence
 
 from fleettrio._util.answers import shorten
-from fleettrio._util.phrases import counted, name_list
+from fleettrio._util.phrases import name_list
 from fleettrio._util.usertext import escaped
 from fleettrio.cli.agents.peek_view import command_line
 from fleettrio.cli.common.display import BODY_MARK, one_line
 from fleettrio.cli.common.output import echo, print_table, width
+from fleettrio.cli.runs.position import describe_position
 from fleettrio.cli.runs.usage import describe_use
 from fleettrio.cli.runs.view import changed_lines, print_quoted
-from fleettrio.runs.laptop.branch_updates import Position
+from fleettrio.runs.laptop.assessing import Assessment
 from fleettrio.runs.wording.decisions import Decision, lists_of
 from fleettrio.runs.wording.remarks import diff_size, matters_of, remarks_of
 from fleettrio.runs.wording.status import ranges, status_of, task_list, verdict_of
@@ -20,9 +22,11 @@ from fleettrio.schema.runs import RunTask, RunView
 _MAX_LINES = 12
 
 
-def print_run(view: RunView, name: str, position: Position, *, is_brief: bool = False) -> None:
+def print_run(
+    view: RunView, name: str, assessment: Assessment, remotes: Sequence[str] = (), *, is_brief: bool = False
+) -> None:
     """Print a run. The commands repeat the `name` that the caller gave. `is_brief` omits an unfinished run's tasks."""
-    run = view.summary
+    run, position = view.summary, assessment.position
     option = ("--name", name) if name else ()
     echo(f"run {run.name} on {run.host}, {status_of(view)}", indent="  ")
     _print_problems(view)
@@ -46,7 +50,11 @@ def print_run(view: RunView, name: str, position: Position, *, is_brief: bool = 
         if run.state == "stalled":
             print(f"to end the run with what has passed: {command_line('stop', f'run:{run.name}')}")
     else:
-        _print_combined(view, lists["to read"], option, position)
+        _print_combined(view, assessment)
+        _print_advice(view, lists["to read"], option, assessment)
+        for remote in remotes if assessment.advice == "merge" else ():
+            push = shlex.join(("git", "push", "--force-with-lease", remote, run.combined.branch or ""))
+            print(f"to replace what you have pushed: {push}")
 
 
 def _print_problems(view: RunView) -> None:
@@ -88,6 +96,8 @@ def _print_answers(view: RunView, option: tuple[str, ...], *, is_open: bool) -> 
     failed = (
         task for task in view.tasks if task.state in ("failed", "cancelled") and not (task.combined or task.is_update)
     )
+    if any("unverified" in task.to_decide for task in view.tasks):
+        print("to start another verifier, repeat `fleettrio run` with --rerun-failed")
     if is_open and any(task.reason != "unfinished" or task.to_decide for task in failed):
         print("to start the failed tasks afresh, repeat `fleettrio run` with --rerun-failed")
     if is_open and view.summary.state == "finished" and view.summary.combined.branch and view.look_first:
@@ -109,36 +119,47 @@ def _print_tasks(view: RunView) -> None:
     print_table([*columns], rows, keep_whole=("N", "AFTER", "STATE", "DIFF"))
 
 
-def _print_combined(view: RunView, to_read: list[Decision], option: tuple[str, ...], position: Position) -> None:
+def _print_combined(view: RunView, assessment: Assessment) -> None:
     run = view.summary
-    if not run.combined.commit:
+    if run.combined.commit:
+        echo(f"{run.combined.branch or run.combined.proposed or 'the combined branch'} {verdict_of(view)}", indent="  ")
+    else:
         print("there is no combined branch to merge")
-        if run.exit_code and all(task.state == "no-change" or task.combined for task in view.tasks):
+        if any(task.denied for task in view.tasks) and all(
+            task.state == "no-change" or task.combined for task in view.tasks
+        ):
             print("no task changed anything; if denied requests were the cause, see --allow and --skip-permissions")
-        return
-    echo(f"{run.combined.branch or run.combined.proposed or 'the combined branch'} {verdict_of(view)}", indent="  ")
-    if position.needs_update:
-        echo(_describe_position(position), indent="  ")
-    if position.is_merged and position.rest:
-        echo(f"you have merged it, but {position.branch} still needs {task_list(position.rest, 30)}", indent="  ")
-        print("to have the rest done, unless you have ticked or removed it: repeat `fleettrio run`")
-    elif position.is_merged:
-        print("you have merged it; to remove its branches: fleettrio prune --yes")
-    elif held := [task.n for task in view.tasks if task.decision == "held" and task.combined == "yes"]:
-        echo(f"it becomes run/{run.name}/all once you have decided about {task_list(held, 30)}")
-    elif not run.combined.branch:
-        print("it is not fetched yet; the operator's `fleettrio review` fetches it")
-    elif position.needs_update:
-        print(f"to bring it up to date and check it: {command_line('review', *option, '--update')}")
-    elif run.combined.check != "failed":
-        if to_read:
-            print(f"to read before you merge: {_look(to_read, option)}")
-        print(f"to merge it: git merge {run.combined.branch}")
+
+    if text := describe_position(assessment.position):
+        echo(text, indent="  ")
+    if assessment.overwrites:
+        echo(f"merging it overwrites your {name_list(assessment.overwrites)}", indent="  ")
 
 
-def _describe_position(position: Position) -> str:
-    if not position.behind:
-        return f"it has commits of yours that {position.branch} no longer has"
-    effect = "" if position.conflicts is None else "; they merge without a conflict"
-    effect = f"; they conflict in {name_list(position.conflicts)}" if position.conflicts else effect
-    return f"it lacks {counted(position.behind, 'commit')} of {position.branch}{effect}"
+def _print_advice(view: RunView, to_read: list[Decision], option: tuple[str, ...], assessment: Assessment) -> None:
+    run, position = view.summary, assessment.position
+    update = command_line("review", *option, "--update")
+    match assessment.advice:
+        case "merged" if position.rest:
+            echo(f"you have merged it, but {position.branch} still needs {task_list(position.rest, 30)}", indent="  ")
+            print("to have the rest done, unless you have ticked or removed it: repeat `fleettrio run`")
+        case "merged":
+            print("you have merged it; to remove its branches: fleettrio prune --yes")
+        case "choose-branch":
+            print(f"to put the work on another branch: {update} --onto BRANCH")
+        case "update":
+            onto = "" if position.is_checked_out else f" --onto {shlex.quote(position.branch)}"
+            print(f"to bring it up to date and check it: {update}{onto}")
+        case "decide" if held := [task.n for task in view.tasks if task.decision == "held"]:
+            echo(f"it becomes run/{run.name}/all once you have decided about {task_list(held, 30)}")
+        case "decide":
+            print(f"to save copies of your ignored files, and go on: {command_line('review', *option, '--accept')}")
+        case "merge":
+            if to_read:
+                print(f"to read before you merge: {_look(to_read, option)}")
+            switch = "" if position.is_checked_out else f"git switch {shlex.quote(position.branch)} && "
+            print(f"to merge it: {switch}git merge {run.combined.branch}")
+        case _ if run.combined.commit and not run.combined.branch:
+            print("it is not fetched yet; the operator's `fleettrio review` fetches it")
+        case _ if run.combined.commit and position.standing == "unknown":
+            print("switch to the branch that is to get the work, and review it again")

@@ -18,9 +18,8 @@ from fleettrio.transports.text.sanitise import spelled_out
 
 _COMBINED = {
     "yes": "it is in the combined branch",
-    "conflict": "it is left out, because it conflicts with another task; --again settles that",
+    "conflict": "it is left out, because it conflicts with other work; --again settles that",
     "breaks-check": "it is left out, because the check fails once it is combined with the others",
-    "contains-dropped": "it is left out with a task that it contains; --again starts it afresh",
     "dropped": "it was dropped",
 }
 _PASSING_LINES = 2
@@ -32,7 +31,7 @@ _COLOURS = {"+": "green", "-": "red", "@": "cyan", "d": "yellow"}
 def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour: bool = False) -> None:
     task = detail.task
     outcome = f"{task.state} ({task.reason})" if task.reason else task.state
-    combined = _COMBINED.get(task.reason) or _COMBINED.get(task.combined or "")
+    combined = _COMBINED.get(task.combined or "")
     echo("; ".join(filter(None, (f"task {task.n}: {outcome}", combined))), indent="  ")
     _print_decision(task)
     _print_relations(task, view)
@@ -47,11 +46,7 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
     _print_output(detail)
     _print_conduct(task)
     print_quoted(f"changed files ({diff_size(task)})", "\n".join(detail.files))
-    if doubts := doubts_of(task):
-        echo(f"the task {' and '.join(doubts)}: {name_list(task.tests_changed)}", indent="  ")
-        print_quoted("the changed lines", detail.changed_lines)
-    if task.original_check == "passed" and doubts:
-        print("the check also passes with the tests as the task found them")
+    _print_changed_lines(detail)
     if "tests-miss-change" in task.notes:
         print("its new tests also pass without its other changes, which is right only for a refactoring")
     if "flaky" in task.notes:
@@ -67,6 +62,16 @@ def print_task(detail: TaskDetail, view: RunView, diff: str = "", *, has_colour:
     if task.branch:
         print(f"\nthe diff: git diff {one_line(origin_of(view.summary, task)[:12], 12)} {task.branch}")
     _print_diff(diff, has_colour=has_colour)
+
+
+def _print_changed_lines(detail: TaskDetail) -> None:
+    task = detail.task
+    if doubts := doubts_of(task):
+        echo(f"the task {' and '.join(doubts)}: {name_list(task.tests_changed)}", indent="  ")
+    if doubts or task.changed_lines:
+        print_quoted("the changed lines", detail.changed_lines)
+    if task.original_check == "passed" and doubts:
+        print("the check also passes with the tests as the task found them")
 
 
 def _print_attempts(detail: TaskDetail) -> None:
@@ -87,7 +92,7 @@ def _print_decision(task: RunTask) -> None:
         echo(matter, indent="  ")
     if task.decision == "accepted" and not matters:
         echo("you have accepted it", indent="  ")
-    if (verification := describe_verification(task)) and "gap" not in task.to_decide:
+    if (verification := describe_verification(task)) and not {"gap", "unverified"} & set(task.to_decide):
         echo(verification, indent="  ")
     if task.saved_in:
         echo(f"merging it overwrites your ignored {name_list(task.overwrites)}; copies are in {task.saved_in}")

@@ -5,7 +5,6 @@ from collections.abc import Collection
 
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.names import BUILD, LOCK, MANIFEST, is_source, is_test
-from fleettrio.runs.audit.outline import normal, outline
 from fleettrio.runs.audit.reports import mentions
 from fleettrio.runs.audit.trees import blobs_of, derive, with_files
 from fleettrio.runs.audit.weakening import Audit
@@ -72,20 +71,3 @@ class NewTests:
         entries = terminated(f"{one.mode} {one.new}\t{one.path}" for one in changes)
         parent = onto or self._origin
         return derive(self._objects, parent, entries, "Add the verifier's failing tests") if entries else parent
-
-    def is_intact(self, test: str, commit: str) -> bool:
-        """Return whether another commit has a test's own lines unchanged."""
-        later = {one.path: one.new for one in self._objects.git.changes("diff-tree", self._origin, commit)}
-        with blobs_of(self._objects.git) as blobs:
-            versions = ((path, self._changes[path].new, later.get(path, "")) for path in self.files_of([test]))
-            return all(
-                _lines_of(test, path, blobs.text(first)) == _lines_of(test, path, blobs.text(last))
-                for path, first, last in versions
-            )
-
-
-def _lines_of(test: str, path: str, text: str | None) -> list[str]:
-    def is_own(place: str) -> bool:
-        return mentions(place, test) or mentions(place, normal(test))
-
-    return [line.text for line in outline(text or "") if any(map(is_own, (path, *line.parents, line.text)))]

@@ -2,7 +2,7 @@
 
 import io
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.outline import normal
@@ -20,11 +20,35 @@ def excerpt(git: Git, origin: str, commit: str, evidence: Mapping[str, set[str]]
         whole = git.copy("diff-tree", "-p", "-U1", origin, commit, "--", path, into=output, limit=32 * _LIMIT)
         header, *hunks = re.split(r"(?m)^(?=@@ )", output.getvalue().decode(errors="replace"))
         text = header + "".join([hunk for hunk in hunks if _shows(hunk, marks)] or hunks)
-        text = re.sub(r"[^\t\n -~]+", lambda found: escaped(found[0]), text.replace("\r\n", "\n")[: _LIMIT + 1])
+        text = _printable(text)
         shown += (text if whole else f"{text}\n{_CUT}").encode()
         if len(shown) > _LIMIT:
-            return f"{shown[: _LIMIT - len(_CUT) - 1].decode(errors='ignore')}\n{_CUT}"
-    return shown.decode()
+            break
+    return _bounded(shown)
+
+
+def as_patch(hunks: Iterable[tuple[str, Iterable[str]]]) -> str:
+    """Return a patch without context. Each hunk is a path, and lines that start with `-` or `+`."""
+    text = ""
+    last_path = None
+    for path, lines in hunks:
+        if path != last_path:
+            text += f"diff --git a/{escaped(path)} b/{escaped(path)}\n"
+        text += "@@\n" + "".join(f"{line}\n" for line in lines)
+        last_path = path
+        if len(text) > _LIMIT:
+            break
+    return _bounded(_printable(text).encode())
+
+
+def _printable(text: str) -> str:
+    return re.sub(r"[^\t\n -~]+", lambda found: escaped(found[0]), text.replace("\r\n", "\n")[: _LIMIT + 1])
+
+
+def _bounded(patch: bytes) -> str:
+    if len(patch) <= _LIMIT:
+        return patch.decode()
+    return f"{patch[: _LIMIT - len(_CUT) - 1].decode(errors='ignore')}\n{_CUT}"
 
 
 def _shows(hunk: str, marks: set[str]) -> bool:

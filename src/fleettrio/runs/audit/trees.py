@@ -20,7 +20,8 @@ _DEPTH_LIMIT = 100
 class Blobs:
     """Texts by object id, which wait in the file `spool`."""
 
-    def __init__(self, git: Git, spool: IO[bytes]) -> None:
+    def __init__(self, git: Git, spool: IO[bytes], limit: int = _BLOB_LIMIT) -> None:
+        self._limit = limit
         self.git = git
         self._spool = spool
         self._places: dict[str, tuple[int, int] | None] = {}
@@ -35,7 +36,7 @@ class Blobs:
         small = []
         for header in self.git("cat-file", "--batch-check", data=lines(wanted)).split("\n"):
             name, kind, *size = header.split()
-            if kind == "blob" and int(size[0]) <= _BLOB_LIMIT:
+            if kind == "blob" and int(size[0]) <= self._limit:
                 small.append(name)
                 self._places[name] = (at + len(header) + 1, int(size[0]))
                 at += len(header) + int(size[0]) + 2
@@ -44,25 +45,31 @@ class Blobs:
     def load_versions(self, changes: Iterable[Change]) -> None:
         self.load(blob for one in changes for blob in (one.old, one.new))
 
-    def text(self, name: str) -> str | None:
-        """Return "" for the null id, and None for a submodule or for a huge or binary file."""
+    def data(self, name: str) -> bytes | None:
+        """Return nothing for the null id, and None for a submodule or for a huge or binary file."""
         if not name.strip("0"):
-            return ""
+            return b""
         self.load([name])
         place = self._places[name]
         if place is None:
             return None
+
         self._spool.seek(place[0])
         data = self._spool.read(place[1])
-        if b"\0" in data or data.count(b"\n") > _LINE_LIMIT:
+        return None if b"\0" in data else data
+
+    def text(self, name: str) -> str | None:
+        """Like `data`, but also return None for a file that is too long to compare."""
+        data = self.data(name)
+        if data is None or data.count(b"\n") > _LINE_LIMIT:
             return None
         return data.decode("utf-8-sig", "surrogateescape").replace("\r\n", "\n")
 
 
 @contextlib.contextmanager
-def blobs_of(git: Git) -> Iterator[Blobs]:
+def blobs_of(git: Git, limit: int = _BLOB_LIMIT) -> Iterator[Blobs]:
     with tempfile.TemporaryFile() as spool:
-        yield Blobs(git, spool)
+        yield Blobs(git, spool, limit)
 
 
 class Tree:

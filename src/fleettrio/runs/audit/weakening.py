@@ -45,12 +45,12 @@ class Audit(msgspec.Struct):
 
     The first keeps the added tests, as a coverage gate needs. The second lacks them, since they may need the changes.
     """
-    weakens: bool = False
-    """Whether any change counts, other than one to a CI file that the check does not run."""
-    is_unrestorable: bool = False
-    """Whether the trials still have such a change."""
+    counted: list[str] = []
+    """The files with a change that counts, other than a CI file that the check does not run."""
+    unrestorable: list[str] = []
+    """Those of them whose change the trials still have."""
     doubted: list[str] = []
-    """The files with those changes or, if there are none, those whose added lines only the trials can vouch for."""
+    """The counted files, and those whose added lines only the trials can vouch for."""
     digest: str = ""
     """Identifies the changed lines of those files, wherever they are in them."""
 
@@ -67,7 +67,7 @@ def examine(objects: Objects, origin: str, commit: str, commands: Sequence[str],
             return Audit()
         restored = task.to_restore()
         existing = [one for one in restored if task.counts(one) or _may_affect_tests(blobs, one)]
-        doubted = counted or existing
+        doubted = [*dict.fromkeys((*counted, *existing))]
         digest = _digest(blobs, doubted)
     entries = [f"{one.old_mode} {one.old}\t{one.path}" for one in restored]
     with_added = [entry for one in existing for entry in _restoring_beside(one)]
@@ -78,8 +78,8 @@ def examine(objects: Objects, origin: str, commit: str, commands: Sequence[str],
         check=[escaped(path) for path in task.check],
         lines=excerpt(objects.git, origin, commit, task.tests | task.check),
         trials=(first, second) if first and second else None,
-        weakens=bool(counted),
-        is_unrestorable=not set(counted).issubset(restored),
+        counted=[one.path for one in counted],
+        unrestorable=[one.path for one in counted if one not in restored],
         doubted=[one.path for one in doubted],
         digest=digest,
     )

@@ -95,23 +95,29 @@ class Repository:
             data = data[: max(0, limit - len(CUT))] + CUT.encode()[:limit]
         return data.decode(errors="ignore")
 
-    def merge(self, ours: str, theirs: str, message: str) -> str | None:
-        """Return a commit that has both, or None if they conflict."""
-        if self._git.contains(ours, theirs):
-            return ours
-        if not (tree := self.merged_tree(ours, theirs)):
-            return None
-        question = ("merge", ours, theirs, message)  # even a commit that exists is flushed again
-        return self._git.memory.recall(question, lambda: self.objects.commit(tree, [ours, theirs], message))
+    def tree_of(self, commit: str) -> str:
+        return self._git("rev-parse", f"{commit}^{{tree}}")
 
-    def merged_tree(self, ours: str, theirs: str) -> str:
-        """Return the tree of a merge, or "" if there is a conflict."""
-        return self._merged(ours, theirs)[0]
+    def replayed(self, tip: str, start: str, end: str, *, is_on_start: bool = False) -> tuple[str, list[str]]:
+        """Apply the changes from `start` to its descendant `end` to `tip`, as `git cherry-pick` does.
 
-    def conflicts(self, ours: str, theirs: str) -> list[str]:
-        """Return the files that conflict in a merge."""
-        _, *conflicts = self._merged(ours, theirs)
-        return sorted(map(escaped, conflicts))
+        Return the tree, or else "" and the files that conflict. `is_on_start` promises that `start` is the merge base.
+        """
+        if self.tree_of(tip) == self.tree_of(start):
+            return self.tree_of(end), []
+        tree, *conflicts = self._merged(tip if is_on_start else self.grafted(tip, start), end)
+        return tree, sorted(conflicts)
+
+    def grafted(self, tip: str, start: str) -> str:
+        """Return the files of `tip` in a commit whose merge with a descendant of `start` brings only what came after.
+
+        git 2.39 cannot be given a merge base, so this makes `start` that base.
+        """
+        if tip == start:
+            return tip
+        question = ("grafted", tip, start)  # even a commit that exists is flushed again
+        message = "The work that is already combined"
+        return self._git.memory.recall(question, lambda: self.objects.commit(self.tree_of(tip), [tip, start], message))
 
     def pack(self, commits: Iterable[str], have: Iterable[str], file: IO[bytes], limit: int, *, thin: bool) -> None:
         """Append what the owner of `have` lacks of `commits`, unless the file would be longer than `limit`."""

@@ -1,61 +1,45 @@
-"""Take the operator's branch into a run, as a task that is combined last. Functions block."""
+"""Put a run's series on another commit of the operator's, as a rebase does. Functions block."""
 
 from pathlib import Path
 
-from fleettrio._util.answers import shorten
-from fleettrio.runs.git.comparison import compare
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.consequences import changing_tasks
-from fleettrio.runs.host.edits import leave_out, next_number, reopen
+from fleettrio.runs.host.edits import reopen
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.host.views import bounded
-from fleettrio.runs.model import follow_ups
-from fleettrio.runs.model.follow_ups import LEFT_OUT
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Task
-from fleettrio.schema.runs import UpdateRun
-
-_MAX_LOG = 4_000
+from fleettrio.runs.model.records import Task
+from fleettrio.schema.runs import Combined, UpdateRun
 
 
 def update_branch(store: RunStore, params: UpdateRun, pack: Path) -> None:
-    """Add an update, in place of any that has failed, or whose commit the operator's branch no longer has.
-
-    The follow-ups of those are done again.
-    """
+    """Record the operator's commit, and which patches it has. The runner then replays the others on it."""
     repository = Repository(store.folder)
     repository.receive(pack, params.commit)
-    git = repository.objects.git
-    base = store.run().base
-    start = git("merge-base", base, params.commit)
-    comparison = compare(git, start, params.commit)
-    log = shorten(git("log", "--format=- %s", params.commit, f"^{base}", "--"), _MAX_LOG)
+    merged, reverted = set(params.merged), set(params.reverted)
+
     with changing_tasks(store) as run:
-        earlier = [task for task in map(store.task, run.updates) if not task.dropped_by]
-        usable = [task for task in earlier if task.state in (*SUCCEEDED, *UNFINISHED) and task.combined not in LEFT_OUT]
-        kept = [task for task in usable if git.contains(params.commit, task.sent)]
-        if kept == earlier and any(task.sent == params.commit for task in kept):
-            return
-        replaced = [task for task in earlier if task not in kept]
-        for task in replaced:
-            task.dropped_by = "file"
-            leave_out(store, run, task)
-        n = next_number(store, 1)
-        update = Task(
-            n=n,
-            key=f"update:{n}",
-            title=shorten(f"Merge {params.branch}", 200),
-            text=f"Merge these commits, which the operator has made since the run began:\n{log}",
-            state="passed" if run.options.check else "unchecked",
-            sent=params.commit,
-            commit=params.commit,
-            origin=start,
-            changes=comparison.changes,
-            files=bounded(comparison.files),
-        )
-        if asked := {key: text for task in replaced for key, text in task.follow_ups.items()}:
-            update.earlier.append(update.result())
-            follow_ups.resume(update, store.graph())
-            update.follow_ups = asked
-        store.put(update)
-        run.updates.append(n)
+        if params.commit != run.head:
+            run.rewrites += not repository.objects.git.contains(params.commit, run.head)
+            run.heads.append(params.commit)
+            run.combined = Combined()  # it may have what the operator has removed
+        run.branch = params.branch
+
+        for task in store.tasks():
+            if task.patches:
+                _note_fates(task, merged, reverted)
+                task.settled_for = []
+                store.put(task)
+        store.forget_verdicts()
         reopen(store, run)
+
+
+def _note_fates(task: Task, merged: set[str], reverted: set[str]) -> None:
+    """A follow-up can have arrived only together with the patch that it continues."""
+    is_possible = True
+    for patch in task.patches:
+        if is_possible and patch.end in reverted:
+            patch.fate = "reverted"
+        elif is_possible and patch.end in merged:
+            patch.fate = "merged"
+        else:
+            patch.fate = ""
+            is_possible = False

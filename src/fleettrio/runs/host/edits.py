@@ -12,11 +12,11 @@ from fleettrio.errors import USAGE
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.losses import describe_losses, standing_of
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.host.verdicts import prepare_follow_up
+from fleettrio.runs.host.verdicts import describe_undecided_gaps
 from fleettrio.runs.model import follow_ups
-from fleettrio.runs.model.decisions import has_rest, open_matters, undecided
-from fleettrio.runs.model.graph import Graph, Node
-from fleettrio.runs.model.records import UNFINISHED, UNSTARTED, Run, RunError, Task
+from fleettrio.runs.model.judge import Judgement
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, RunError, Task
+from fleettrio.runs.model.states import all_admissions
 from fleettrio.schema.runs import MAX_TASKS, MAX_TEXT, ChangeTask, Combined
 from fleettrio.states import ERASED_TEXT
 
@@ -46,15 +46,23 @@ def accept(store: RunStore, numbers: list[int]) -> str:
     """Close the decisions of these tasks, by default of all. Return a line for each."""
     lines = []
     with store.editing_run() as run:
-        for task in map(store.task, numbers or store.numbers()):
-            if matters := open_matters(task):
-                rest = "; the next run will not do the rest of it" if has_rest(task) else ""
-                task.accepted += matters.values()
-                store.put(task)
-                run.fetched_at = 0
-                lines.append(f"task {task.n} is accepted{rest}")
-        if run.combined_revision == run.revision:  # or else the combined work may have an earlier result
-            run.undecided = undecided(store.tasks())
+        judgement = store.judgement()
+        for task in map(store.task, numbers or sorted(judgement.open)):
+            if task.n not in judgement.open or task.state in UNFINISHED:
+                continue
+
+            keys = [matter.key for matter in judgement.open[task.n]]
+            task.accepted += keys
+            for hold in judgement.case.evidence.needed_edits:
+                task.accepted_edits += hold.edits if f"tests:{hold.key}" in keys else ()
+            store.put(task)
+
+            run.fetched_at = 0
+            rest = "; the next run will not do the rest of it" if judgement.has_rest(task.n) else ""
+            lines.append(f"task {task.n} is accepted{rest}")
+
+    if not run.is_over:
+        lines.append("the run has not finished, so a decision that it has yet to find needs another --accept")
     return "\n".join(lines)
 
 
@@ -63,16 +71,17 @@ def follow_up(store: RunStore, first: int, text: str, key: str, others: Iterable
     key = key or secrets.token_hex(8)
     keys = {n: key if n == first else f"{key}-{n}" for n in (first, *others)}
     with store.transaction():
-        graph = store.graph()
+        judgement = store.judgement()
+        graph = judgement.case.graph
         by_key = {node.key: node.n for node in graph}
         numbers = {n: by_key.get(_FOLLOW_UP + keys[n], n) for n in keys}
         if new := [n for n in keys if numbers[n] == n and keys[n] not in store.task(n).follow_ups]:
             with _changing(store):
                 for n in new:
-                    numbers[n] = _queue_follow_up(store, graph, store.task(n), text, keys[n])
+                    numbers[n] = _queue_follow_up(store, judgement, store.task(n), text, keys[n])
             for n in new:
                 _require_unblocked(n, store.task(numbers[n]))
-    later = "later tasks have built on task {}, so its follow-up is the new task {}"
+    later = "later work has built on task {}, so its follow-up is the new task {}"
     return "\n".join(f"task {n} continues" if number == n else later.format(n, number) for n, number in numbers.items())
 
 
@@ -82,50 +91,77 @@ def _require_unblocked(n: int, task: Task) -> None:
         raise RunError("blocked", f"task {n} cannot continue, because task {blockers[0]} blocks it", hint)
 
 
-def _queue_follow_up(store: RunStore, graph: Graph, task: Task, text: str, key: str) -> int:
+def _queue_follow_up(store: RunStore, judgement: Judgement, task: Task, text: str, key: str) -> int:
     if task.state in UNFINISHED:
         raise RunError("unfinished", f"task {task.n} has not finished", "wait for it with `fleettrio review --wait`")
     if not text.strip() or sum(map(len, (text, *task.follow_ups.values()))) > MAX_TEXT:
         problem = f"a follow-up needs a text, and those of a task can have {MAX_TEXT} characters in all"
         raise RunError("usage", problem, "say briefly what to change", USAGE)
     store.forget_verdicts()
-    told, verification = prepare_follow_up(store, task)
-    if successors := graph.builders(task.n):
-        task = _later_task(store, graph, task, successors, key)
-        told = told if verification else ""  # it starts from a repair
+    graph = judgement.case.graph
+    told = _what_is_open(store, judgement, task.n)
+    if _is_built_on(judgement, task):
+        task = _later_task(store, judgement, task, key)
     else:
-        follow_ups.shed_unwanted_work(task, graph.has_unwanted_work)
-        if task.sent and not task.earlier:  # to which a drop of another task returns it
-            task.earlier.append(task.result())
-        follow_ups.resume(task, graph)
+        follow_ups.resume(task)
         task.settled_for = []
         graph.note_state(task)  # for the next follow-up of the same change
+
     task.earlier_problem = "\n\n".join(filter(None, (task.earlier_problem, told)))
-    task.gets_tests_of = verification
     task.follow_ups[key] = text
     store.put(task)
     return task.n
 
 
-def _later_task(store: RunStore, graph: Graph, step: Task, successors: list[Node], key: str) -> Task:
-    """Return a task that comes after the successors of a step. What that step blocks waits for it."""
+def _is_built_on(judgement: Judgement, task: Task) -> bool:
+    """Return whether a task's own commit lacks something that its follow-up must start from."""
+    run, graph, _, _ = judgement.case
+    if task.combined in follow_ups.LEFT_OUT:  # its own follow-up brings it in
+        return False
+    if graph.builders(task.n):
+        return True
+    if task.state not in SUCCEEDED or task.dropped_by:
+        return False
+    return task.is_settled or task.patches[-1].onto != run.head or any(patch.fate for patch in task.patches)
+
+
+def _what_is_open(store: RunStore, judgement: Judgement, n: int) -> str:
+    """Tell a follow-up what the combined work shows about its task."""
+    _, graph, evidence, _ = judgement.case
+    keys = {matter.key for matter in judgement.open.get(n, ())}
+    told = [describe_undecided_gaps(store, judgement, graph.family(n)[0])]
+    holds = (hold for hold in evidence.wrong_lines if f"lines:{hold.key}" in keys)
+    told += (f"Its work has undone the operator's own changes in this way:\n{hold.lines}" for hold in holds)
+    return "\n\n".join(filter(None, told))
+
+
+def _later_task(store: RunStore, judgement: Judgement, step: Task, key: str) -> Task:
+    """Return a task that starts from all the combined work. What its step blocks waits for it."""
+    _, graph, evidence, _ = judgement.case
     number = next_number(store, 1)
     for node in (node for node in graph if step.n in node.blocked_by and step.n in node.after):
         with store.editing(node.n) as blocked:
             blocked.after.append(number)
-    combinable = [node for node in successors if node.combined not in follow_ups.LEFT_OUT] or successors
+
+    successors = [node for node in graph.builders(step.n) if not node.is_own]
+    combinable = [node for node in successors if node.combined not in follow_ups.LEFT_OUT]
+    if step.is_left_failing:  # which is of use only together with one of them
+        combinable = combinable or successors
+
+    family = graph.family(step.n)
+    matters = [matter for n in family for matter in judgement.open.get(n, ())]
+    unfinished = {matter.n for matter in matters if matter.kind == "unfinished"}
+    admissions = [text for n in sorted(unfinished) for text in (graph[n].left, evidence.admissions.get(n, ""))]
     return Task(
         n=number,
         key=_FOLLOW_UP + key,
         title=shorten(f"Follow-up to task {step.n}: {step.title}", 200),
         text=step.text,
-        after=graph.furthest([node.n for node in combinable]),
+        after=graph.furthest([step.n, *(node.n for node in combinable)]),
         continues=step.n,
-        restores=bool(step.undone_by),
+        answers_for=[matter.key for matter in matters if matter.kind in ("unfinished", "undone")],
         earlier_answer=step.answer or "",
-        left=next(
-            (each.left for each in map(store.task, graph.family(step.n)) if "unfinished" in open_matters(each)), ""
-        ),
+        left=all_admissions(*admissions),
     )
 
 
@@ -142,8 +178,15 @@ def drop(store: RunStore, *numbers: int) -> None:
         if new := [n for n in numbers if store.task(n).dropped_by != "review"]:
             with _changing(store) as run:
                 for task in map(store.task, _spare_follow_ups(store, new)):
+                    if task.n <= MAX_TASKS and any(patch.fate == "merged" for patch in task.patches):
+                        raise merged_error(task.n)
                     task.dropped_by = "review"
                     leave_out(store, run, task)
+
+
+def merged_error(n: int) -> RunError:
+    hint = "remove it with `git revert`, and then give `fleettrio review --update`"
+    return RunError("merged", f"task {n} cannot be dropped, because your branch has it already", hint)
 
 
 def _spare_follow_ups(store: RunStore, numbers: list[int]) -> list[int]:
@@ -177,7 +220,15 @@ def erase(store: RunStore, n: int) -> None:
     with changing_tasks(store) as run:
         run.combined_output = run.combined_output and ERASED_TEXT
         store.forget_verdicts()  # their output may quote it
-        for task in (store.task(n), *(each for each in store.verifications() if n in each.verifies)):
+        evidence = store.evidence()
+        for hold in (*evidence.needed_edits, *evidence.wrong_lines):
+            hold.lines = "" if hold.n == n else hold.lines
+        if n in evidence.admissions:
+            evidence.admissions[n] = ERASED_TEXT
+        store.put_evidence(evidence)
+
+        quoting = (each for each in store.own_tasks() if n in (*each.verifies, *each.settles))
+        for task in (store.task(n), *quoting):
             run.left_before.pop(task.key, None)
             task.is_erased = True
             cancel(task)
@@ -199,13 +250,8 @@ def leave_out(store: RunStore, run: Run, task: Task) -> None:
     cancel(task)
     task.combined = "dropped"
     store.put(task)
-    if task.commit:  # the combined branch may have it
+    if task.patches:  # the combined branch may have it
         run.combined = Combined()
-        run.undecided = {}
-    for repair in store.verifications():
-        if repair.repairs and not repair.dropped_by and task.n in (*repair.contains, *repair.repairs):
-            repair.dropped_by = task.dropped_by
-            leave_out(store, run, repair)
 
 
 @contextlib.contextmanager
@@ -218,9 +264,10 @@ def _changing(store: RunStore) -> Iterator[Run]:
 def reopen(store: RunStore, run: Run) -> None:
     """Have the runner combine the tasks again. A task whose settlement succeeded may need another after the edit."""
     for node in store.graph():
-        if node.settled_for and node.combined not in follow_ups.LEFT_OUT:
+        if node.settlements or (node.settled_for and node.combined not in follow_ups.LEFT_OUT):
             with store.editing(node.n) as task:
-                task.settled_for = []
+                task.settlements = 0
+                task.settled_for = task.settled_for if task.combined in follow_ups.LEFT_OUT else []
     run.is_stopped = False
     run.revision += 1
     run.fetched_at = 0

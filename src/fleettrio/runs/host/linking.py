@@ -5,7 +5,7 @@ from collections.abc import Collection
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.edits import next_number
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.model import follow_ups, states
+from fleettrio.runs.model import states
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, Task
 from fleettrio.schema.runs import RunRequest
@@ -39,7 +39,7 @@ def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
 
 
 def has_used_order(graph: Graph, node: Node) -> bool:
-    has_work = bool(node.commit) and not any(graph[n].dropped_by for n in node.contains)
+    has_work = bool(node.commit) and not any(each.dropped_by for each in graph.ancestors(node.n))
     return has_work or node.state in (*SUCCEEDED, "no-change", "working", "checking")
 
 
@@ -48,12 +48,14 @@ def _restart_orphans(store: RunStore, keys: Collection[str]) -> None:
     graph = store.graph()
     gone = {node.n for node in graph if node.dropped_by == "file"}
     for node in graph:
-        if node.key in keys and node.contains.keys() & gone and not (node.dropped_by or node.is_erased):
+        is_wanted = node.key in keys and not (node.dropped_by or node.is_erased)
+        if is_wanted and node.commit and any(graph.builds_on(node.n, n) for n in gone):
             with store.editing(node.n) as task:
-                if any(graph.builds_on(node.n, n) for n in gone):
-                    follow_ups.forget_unwanted_start(task, graph)
-                    if task.state in SUCCEEDED or task.is_left_failing:
-                        states.requeue(task)
+                task.keep("replaced", task.commit)
+                task.start = task.commit = task.fallback = ""
+                task.patches = []
+                if task.state in SUCCEEDED or task.is_left_failing:
+                    states.requeue(task)
 
 
 def _bypass(store: RunStore, graph: Graph, ticked: Collection[str]) -> dict[str, set[int]]:
@@ -62,7 +64,7 @@ def _bypass(store: RunStore, graph: Graph, ticked: Collection[str]) -> dict[str,
     for node in graph:
         after = {each for n in node.after for each in standing[n]}
         standing[node.n] = after if node.dropped_by == "file" else {node.n}
-        if after != set(node.after) and not (node.dropped_by or has_used_order(graph, node)):
+        if after != set(node.after) and not (node.dropped_by or node.is_own or has_used_order(graph, node)):
             _relink(store, node.n, sorted(after))
     return {node.key: standing[node.n] for node in graph if node.key in ticked}
 

@@ -20,7 +20,7 @@ def format_of(read: Run | RunRequest) -> str:
 def other_reading(store: RunStore, request: RunRequest) -> RunError | None:
     """Return the error for an update whose file was not read as the run's was."""
     run = store.run()
-    is_ordered = any(task.after for task in store.tasks())
+    is_ordered = any(node.after for node in store.graph() if not (node.is_own or node.continues))
     has_order = is_ordered or any(task.after for task in request.tasks)
     if format_of(run) != format_of(request) or (run.format != request.format and has_order):
         return _other_format(run, request, is_flat=not run.format or (run.format == "list" and not is_ordered))
@@ -49,6 +49,8 @@ def _cut_elsewhere(store: RunStore, request: RunRequest) -> int:
     listed = {"", *request.ticked, *(task.key for task in request.tasks)}
     lines = {Item(0, line).words for line in {line for task in request.tasks for line in task.text.split("\n")}}
     for task in store.tasks():
+        if not task.is_listed:
+            continue
         own = (Item(0, line).words for line in task.text.partition(CONTEXT)[0].split("\n"))
         if task.key not in listed and not (task.dropped_by or task.continues) and lines.issuperset(filter(None, own)):
             return task.n
@@ -57,7 +59,7 @@ def _cut_elsewhere(store: RunStore, request: RunRequest) -> int:
 
 def _open_keys(store: RunStore) -> set[str]:
     merged = store.run().closed_tasks
-    tasks = (task for task in store.tasks() if not task.dropped_by and task.n not in merged)
+    tasks = (task for task in store.tasks() if task.is_listed and not task.dropped_by and task.n not in merged)
     return {task.key for task in tasks if task.commit or task.state in UNFINISHED}
 
 

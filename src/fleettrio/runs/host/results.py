@@ -5,12 +5,12 @@ from collections.abc import Iterator
 
 import msgspec
 
+from fleettrio.runs.host.carried_gaps import gap_tests
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.host.verdicts import open_gaps
-from fleettrio.runs.host.views import summary
-from fleettrio.runs.model import states
-from fleettrio.runs.model.decisions import open_matters
-from fleettrio.runs.model.graph import Graph
+from fleettrio.runs.host.verdicts import describe_undecided_gaps, undecided_gaps
+from fleettrio.runs.host.views import summary_of
+from fleettrio.runs.model.judge import Judgement
+from fleettrio.runs.model.patches import Patch
 from fleettrio.runs.model.prompts import REST
 from fleettrio.runs.model.records import SUCCEEDED, Run, Task
 from fleettrio.runs.model.verification import gaps_of
@@ -18,14 +18,16 @@ from fleettrio.runs.model.verification_prompts import describe_gaps
 from fleettrio.runs.reading.equal_items import context_of
 from fleettrio.schema.runs import Part, RunResults
 
+_UNDONE = "All of it: a later task has removed its work."
+
 
 def page(store: RunStore, host: str, first: int, room: int) -> RunResults:
     """Return the run with the parts from `first` that fit in `room` bytes, and at least one."""
     with store.transaction(writes=False):
-        run = store.run()
-        graph = store.graph()
+        judgement = store.judgement()
+        run = judgement.case.run
         results = RunResults(
-            summary=summary(store, host),
+            summary=summary_of(store, judgement, host),
             revision=run.revision,
             stem=run.stem,
             source=run.source,
@@ -38,12 +40,12 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunResults:
             profiles=[] if run.has_default_agents else run.team,
             options=run.options,
             extra=run.extra,
-            head=next((graph[n].sent for n in reversed(run.updates) if graph[n].combined == "yes"), run.base),
+            head=run.head,
             omitted=run.done_before if first <= 1 else [],
             parts=[],
         )
         room -= len(msgspec.msgpack.encode(results)) + 16
-        for at, part in itertools.islice(enumerate(_parts(store, run, graph), 1), max(first - 1, 0), None):
+        for at, part in itertools.islice(enumerate(_parts(store, judgement), 1), max(first - 1, 0), None):
             room -= len(msgspec.msgpack.encode(part))
             if room < 0 and results.parts:
                 results.next = at
@@ -52,65 +54,78 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunResults:
     return results
 
 
-def _parts(store: RunStore, run: Run, graph: Graph) -> Iterator[Part]:
+def _parts(store: RunStore, judgement: Judgement) -> Iterator[Part]:
+    run, graph, _, _ = judgement.case
     last: dict[int, int] = {}
     positions = itertools.count()
-    for task in (store.task(node.n) for node in graph):
-        if task.verifies or (task.sent and (task.dropped_by or not task.follow_ups)):
+    for task in (store.task(node.n) for node in graph if not node.is_own):
+        if not task.is_listed:
             continue
-        key = "" if task.sent else graph[graph.family(task.n)[0]].key
+
+        step = graph[graph.family(task.n)[0]]
+        key = "" if step.is_update else step.key
         added = run.left_before.get(key, "")
-        parts = _parts_of(task, key)
-        parts[-1].left = "\n".join(filter(None, (parts[-1].left, open_gaps(store, task))))
-        if task.verified == "repaired" and not task.dropped_by:  # HEAD may get the task without its repair
-            repair = store.task(task.verifier)
-            gaps = [describe_gaps(gaps_of(repair, [task.n]))]
-            parts.append(
-                Part(n=task.n, key=key, state="succeeded", origin=repair.origin, commit=repair.commit, follow_ups=gaps)
-            )
-        for part in parts:
+        for part in _parts_of(store, judgement, task):
+            part.key = key
             part.context = context_of(task.text.removesuffix(added))
             part.is_rest = added.startswith(REST)
             part.after = [last[n] for n in ([task.n] if task.n in last else task.after)]
-            part.final = (
-                ((task.combined == "yes" or task.verified == "repaired") and run.combined.commit)
-                or task.commit
-                or part.commit
-            )
             if task.is_erased:
                 part.follow_ups.clear()
             last[task.n] = next(positions)
             yield part
 
 
-def _parts_of(task: Task, key: str) -> list[Part]:
-    """Return a part for each commit that has answered a request, and one for the requests that none has."""
-    matters = open_matters(task)
+def _parts_of(store: RunStore, judgement: Judgement, task: Task) -> list[Part]:
+    """Return a part for each patch, one for the requests that none has answered, and one for each repair."""
+    run, _, evidence, verdicts = judgement.case
     if task.dropped_by:
-        has_changes = task.commit and task.changes.files
-        part = Part(n=task.n, key=key, state="dropped" if task.dropped_by == "review" else "removed")
-        return [msgspec.structs.replace(part, origin=task.origin, commit=task.commit) if has_changes else part]
-    texts = [*task.follow_ups.values()]
-    attempts = (each for each in task.history if states.has_result(each) and each.commit and not each.is_settlement)
-    commits = {each.follow_up_count: each.commit for each in attempts}
-    has_work = task.commit and (task.files or task.state in SUCCEEDED) and "undone" not in matters
-    parts: list[Part] = []
-    origin = next((each.origin for each in (*task.earlier, task) if each.origin), None)
-    if task.sent:  # only its follow-ups are work that an item could lose
-        origin = next(
-            (each.commit for each in task.history if states.has_result(each) and not each.follow_up_count), task.sent
-        )
-    elif not commits:  # 0.5.0 stored none
-        commits = {len(texts): task.commit}
-    answered = 0
-    for count, commit in sorted(commits.items()) if has_work else ():
-        part = Part(n=task.n, key=key, state="open", origin=origin, commit=commit, follow_ups=texts[answered:count])
-        part.state = "succeeded" if task.state in SUCCEEDED or task.combined == "yes" else "open"
-        parts.append(part)
-        origin, answered = commit, count
-    if not parts or texts[answered:]:
-        parts.append(Part(n=task.n, key=key, state="open", follow_ups=texts[answered:]))
-        parts[-1].state = "no-change" if task.state == "no-change" else "open"
-    parts[-1].left = task.left if "unfinished" in matters else ""
+        part = Part(n=task.n, key="", state="dropped" if task.dropped_by == "review" else "removed")
+        if task.commit and task.changes.files:
+            part.origin, part.commit, part.final = task.origin, task.commit, task.commit
+        return [part]
+
+    parts = _requests_of(run, task, judgement.kinds(task.n))
+    left = [describe_undecided_gaps(store, judgement, task.n)]
+    if "unfinished" in judgement.kinds(task.n):
+        left = [task.left, evidence.admissions.get(task.n, ""), *left]
+    if "undone" in judgement.kinds(task.n):
+        left = [_UNDONE, *left]
+    parts[-1].left = "\n".join(filter(None, left))
+    parts[-1].gaps = [gap_tests(store, each, task.n) for each in undecided_gaps(store, judgement, task.n)]
     parts[-1].failure = task.last_failure
+
+    for repair in (store.task(node.n) for node in verdicts.repairs(task.n)):  # HEAD may get the task without it
+        for patch in repair.patches:
+            parts.append(_part(run, repair, patch, task.n, [describe_gaps(gaps_of(repair, [task.n]))]))
     return parts
+
+
+def _requests_of(run: Run, task: Task, open_kinds: list[str]) -> list[Part]:
+    texts = [*task.follow_ups.values()]
+    parts = []
+    answered = 0
+    for patch in task.patches:
+        parts.append(_part(run, task, patch, task.n, texts[answered : patch.follow_up_count]))
+        answered = patch.follow_up_count
+
+    is_failure_accepted = task.state in SUCCEEDED and "unfinished" not in open_kinds
+    if not parts or (texts[answered:] and not is_failure_accepted):
+        parts.append(Part(n=task.n, key="", state="open", follow_ups=texts[answered:]))
+        parts[-1].state = "no-change" if task.state == "no-change" else "open"
+    return parts
+
+
+def _part(run: Run, task: Task, patch: Patch, n: int, follow_ups: list[str]) -> Part:
+    is_combined = task.combined == "yes" and patch.fate != "reverted"
+    has_passed = task.state in (*SUCCEEDED, "no-change") or task.combined == "yes"
+    return Part(
+        n=n,
+        key="",
+        state="succeeded" if has_passed else "open",
+        origin=patch.start,
+        commit=patch.end,
+        final=(run.combined.commit if is_combined else None) or task.patches[-1].end,
+        carriers=patch.carriers,
+        follow_ups=follow_ups,
+    )

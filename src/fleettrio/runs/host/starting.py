@@ -12,6 +12,7 @@ from fleettrio._util.phrases import name_list
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.boundary import check_boundary, check_paths
+from fleettrio.runs.host.carried_gaps import adopt_gaps
 from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, stop
 from fleettrio.runs.host.linking import add_tasks
@@ -77,6 +78,7 @@ def _new_run(request: RunRequest, profiles: Sequence[RunProfile], host: str, run
         project=request.project,
         project_name=request.project_name,
         base=request.base,
+        branch=request.branch,
         operator_host=host,
         options=request.options,
         agents=[
@@ -141,7 +143,7 @@ def _runs_of(runs_dir: Path, project: str) -> list[Run]:
 
 def _other_origin(store: RunStore, request: RunRequest, host: str) -> str:
     run = store.run()
-    nodes = (node for node in store.graph() if not (node.dropped_by or node.sent or node.continues or node.verifies))
+    nodes = (node for node in store.graph() if not (node.dropped_by or node.is_update or node.continues or node.is_own))
     stored = Listing(run.source, run.folder, {node.key for node in nodes})
     given = Listing(request.source, request.folder, {*request.ticked, *(task.key for task in request.tasks)})
     return other_origin(stored, given, is_known=host == run.operator_host and run.name in request.taken)
@@ -172,6 +174,7 @@ def _create(runs_dir: Path, source: Path, request: RunRequest, run: Run) -> Star
         store.create(run)
         with store.transaction():
             added = add_tasks(store, request)
+            adopt_gaps(store, request, added)
         draft.rename(runs_dir / run.id)
     except BaseException:
         remove_tree(draft)

@@ -16,17 +16,20 @@ from typing import Any
 import msgspec
 
 from fleettrio._util.files import SQLITE_DURABILITY, list_names
+from fleettrio.runs.host.migration import migrate
 from fleettrio.runs.model.graph import Graph, Node
-from fleettrio.runs.model.records import Run, RunError, Task
+from fleettrio.runs.model.judge import Judgement, judge
+from fleettrio.runs.model.records import Evidence, Run, RunError, Task
 from fleettrio.schema.runs import MAX_TASKS
 
 DATABASE = "run.db"
-_VERSION = 2
-"""A run of version 1 lacks only fields that have defaults, and gets this version with its next task record."""
+_VERSION = 3
+_EVIDENCE = "CREATE TABLE evidence (id INTEGER PRIMARY KEY, record BLOB NOT NULL)"
 _SCHEMA = (
     "CREATE TABLE run (id INTEGER PRIMARY KEY, record BLOB NOT NULL)",
     "CREATE TABLE tasks (n INTEGER PRIMARY KEY, state TEXT NOT NULL, combined TEXT, record BLOB NOT NULL)",
     "CREATE INDEX tasks_by_state ON tasks (state, combined)",
+    _EVIDENCE,
     f"PRAGMA user_version = {_VERSION}",
 )
 _VERDICTS = "CREATE TABLE IF NOT EXISTS verdicts (tree TEXT PRIMARY KEY, outcome TEXT NOT NULL, output TEXT NOT NULL)"
@@ -60,6 +63,14 @@ def is_disk_full(folder: Path) -> bool:
     return free_bytes(folder) < MIN_FREE_BYTES
 
 
+@contextlib.contextmanager
+def _copy_in_memory(database: sqlite3.Connection) -> Iterator[sqlite3.Connection]:
+    with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as copy:
+        copy.deserialize(database.serialize())
+        copy.execute("BEGIN")
+        yield copy
+
+
 class RunStore:
     """The records of the run in `folder`. Threads may share it, and it holds no connection between transactions."""
 
@@ -86,12 +97,20 @@ class RunStore:
             self._manage_reserve()
         try:
             database = sqlite3.connect(f"{path.as_uri()}?mode=rw", timeout=60, isolation_level=None, uri=True)
-            with contextlib.closing(database):
+            with contextlib.ExitStack() as stack:
+                stack.callback(database.close)
                 for pragma in _PRAGMAS if writes else ():
                     database.execute(pragma)
                 database.execute("BEGIN IMMEDIATE" if writes else "BEGIN")
-                if database.execute("PRAGMA user_version").fetchone()[0] > _VERSION:
+
+                version = database.execute("PRAGMA user_version").fetchone()[0]
+                if version > _VERSION:
                     raise RunError("store", f"{path} is from a later release", "update fleettrio on that host")
+                if 0 < version < _VERSION:
+                    # Reading must need no space, and the earlier release may still be at work on the run.
+                    database = database if writes else stack.enter_context(_copy_in_memory(database))
+                    self._migrate(database)
+
                 self._open[thread] = database
                 yield database
                 database.execute("COMMIT" if commits else "ROLLBACK")
@@ -99,6 +118,11 @@ class RunStore:
             raise RunError("store", f"cannot use {path}: {error}", "check that host's disk and free space") from None
         finally:
             self._open.pop(thread, None)
+
+    def _migrate(self, database: sqlite3.Connection) -> None:
+        database.execute(_EVIDENCE)
+        migrate(database, self.folder)
+        database.execute(f"PRAGMA user_version = {_VERSION}")
 
     def run(self) -> Run:
         with self.transaction(writes=False):
@@ -124,14 +148,26 @@ class RunStore:
             rows = database.execute("SELECT record FROM tasks")
             return Graph([msgspec.json.decode(record, type=Node) for (record,) in rows])
 
-    def tally(self) -> list[tuple[str, str | None, int]]:
-        """Count the tasks for each pair of `state` and `combined`, without the verifications."""
-        return self._query(
-            "SELECT state, combined, count(*) FROM tasks WHERE n <= ? GROUP BY state, combined", MAX_TASKS
-        )
-
-    def verifications(self) -> Iterator[Task]:
+    def own_tasks(self) -> Iterator[Task]:
+        """Read the verifications and the settlements."""
         return (self.task(n) for (n,) in self._query("SELECT n FROM tasks WHERE n > ? ORDER BY n", MAX_TASKS))
+
+    def next_own_number(self) -> int:
+        return max(MAX_TASKS, *self.numbers()) + 1
+
+    def evidence(self) -> Evidence:
+        """Return what is known about the last series that was combined."""
+        with self.transaction(writes=False):
+            rows = self._query("SELECT record FROM evidence")
+            return msgspec.json.decode(rows[0][0], type=Evidence) if rows else Evidence()
+
+    def judgement(self) -> Judgement:
+        with self.transaction(writes=False):
+            return judge(self.run(), self.graph(), self.evidence())
+
+    def put_evidence(self, evidence: Evidence) -> None:
+        with self.transaction():
+            self._query("REPLACE INTO evidence VALUES (1, ?)", msgspec.json.encode(evidence))
 
     def put_run(self, run: Run) -> None:
         with self.transaction():
@@ -141,7 +177,6 @@ class RunStore:
         if task.is_erased:
             task.redact()
         with self.transaction():
-            self._query(f"PRAGMA user_version = {_VERSION}")
             self._query(
                 "REPLACE INTO tasks VALUES (?, ?, ?, ?)", task.n, task.state, task.combined, msgspec.json.encode(task)
             )

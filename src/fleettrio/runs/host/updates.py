@@ -5,16 +5,17 @@ import msgspec
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.boundary import check_paths
+from fleettrio.runs.host.carried_gaps import adopt_gaps
 from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, reopen
 from fleettrio.runs.host.linking import add_tasks, has_used_order
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.verdicts import renew
-from fleettrio.runs.model import states
-from fleettrio.runs.model.decisions import is_fruitless, open_matters
+from fleettrio.runs.model import follow_ups, states
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import UNFINISHED, UNSTARTED, Run, RunError, Task
 from fleettrio.runs.model.rights import check_rights
+from fleettrio.runs.model.verification import answered_count
 from fleettrio.schema.runs import (
     ExtraOptions,
     RunRequest,
@@ -59,10 +60,13 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         store.forget_verdicts()
         blocked = store.numbers("blocked")
         _update_tasks(store, run, request, result)
-        result.added += add_tasks(store, request)
+        added = add_tasks(store, request)
+        adopt_gaps(store, request, added)
+        result.added += added
         if not (result.added or result.dropped or result.repeated):  # a new order alone may have freed them
             result.added = sorted(set(blocked).intersection(store.numbers(*UNFINISHED)))
         may_settle = run.extra.settle and (not settled or (run.is_stopped and request.rerun_failed))
+        store.put_run(run)  # the judge reads the new options
         may_verify = run.extra.verify and ((request.rerun_failed and renew(store)) or not verified)
         if result.added or result.dropped or result.repeated or may_settle or may_verify:
             reopen(store, run)
@@ -76,7 +80,8 @@ def _update_tasks(store: RunStore, run: Run, request: RunRequest, result: Starte
     texts = {item.key: item.text for item in request.tasks}
     listed = {*texts, *request.ticked}
     graph = store.graph()
-    ordered = {n for node in graph if node.after for n in (node.n, *node.after)}
+    judgement = store.judgement()
+    ordered = {n for node in graph if node.after and not node.is_own for n in (node.n, *node.after)}
     # A step that failed and is ticked has been done by hand, and must no longer block the others.
     listed -= {node.key for node in map(graph.__getitem__, ordered) if node.key not in texts and _has_failed(node)}
     for node in graph:  # a follow-up stays as long as its step does
@@ -86,9 +91,11 @@ def _update_tasks(store: RunStore, run: Run, request: RunRequest, result: Starte
     for task in store.tasks():
         if task.key in texts:
             is_carried = task.is_left_failing and any(node.state != "no-change" for node in graph.builders(task.n))
-            _update_task(task, texts[task.key], result, rerun_failed=request.rerun_failed and not is_carried)
+            is_unfinished = "unfinished" in judgement.kinds(task.n)
+            rerun_failed = request.rerun_failed and not is_carried
+            _update_task(task, texts[task.key], result, rerun_failed=rerun_failed, is_unfinished=is_unfinished)
             store.put(task)
-        elif task.key not in listed and not (task.dropped_by or task.sent or task.verifies):
+        elif task.key not in listed and not (task.dropped_by or task.is_update) and task.is_listed:
             _check_removal(graph, task, listed)
             task.dropped_by = "file"
             leave_out(store, run, task)
@@ -113,7 +120,7 @@ def _nothing_to_do(name: str) -> RunError:
     return RunError("cancelled", f"the run {name} was stopped, or has cancelled tasks; nothing was started", hint)
 
 
-def _update_task(task: Task, text: str, result: StartedRun, *, rerun_failed: bool) -> None:
+def _update_task(task: Task, text: str, result: StartedRun, *, rerun_failed: bool, is_unfinished: bool) -> None:
     if task.dropped_by == "file":
         task.dropped_by = ""
         task.is_cancelled = False
@@ -121,9 +128,13 @@ def _update_task(task: Task, text: str, result: StartedRun, *, rerun_failed: boo
         result.added.append(task.n)
         if task.state == "cancelled":
             states.requeue(task)
-    has_failed = task.state in ("failed", "check-failed", "cancelled") or (is_fruitless(task) and open_matters(task))
+    has_failed = task.state in ("failed", "check-failed", "cancelled") or (task.state == "no-change" and is_unfinished)
+    has_failed_follow_up = is_unfinished and answered_count(task) < len(task.follow_ups)
     if rerun_failed and not task.dropped_by and has_failed:
         states.requeue(task)
+        result.repeated.append(task.n)
+    elif rerun_failed and not task.is_erased and has_failed_follow_up:
+        follow_ups.resume(task)
         result.repeated.append(task.n)
     elif rerun_failed and not (task.dropped_by or task.is_erased) and is_being_cancelled(task):
         task.is_cancelled = False

@@ -15,7 +15,6 @@ from fleettrio.runs.host import edits, views
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.model import states
-from fleettrio.runs.model.decisions import has_rest
 from fleettrio.runs.model.records import Run, RunError, now_ms
 from fleettrio.schema.runs import Combined, MergedRun
 
@@ -72,14 +71,18 @@ def describe_remains(store: RunStore) -> str:
 
 
 def _undecided(store: RunStore) -> list[int]:
-    run = store.run()
-    closed = run.closed_tasks.union(n for n in run.updates if not store.task(n).follow_ups)
-    tasks = (task for task in store.tasks() if run.state == "finished" and not (task.n in closed or task.dropped_by))
-    return [
-        task.n
-        for task in tasks
-        if not task.verifies and (task.state != "no-change" or has_rest(task) or task.verified == "repaired")
-    ]
+    judgement = store.judgement()
+    run, graph, _, verdicts = judgement.case
+    if run.state != "finished":
+        return []
+
+    closed = run.closed_tasks
+    nodes = (node for node in graph if not (node.is_own or node.dropped_by or node.n in closed))
+    return sorted(
+        node.n
+        for node in nodes
+        if node.patches or verdicts.repairs(node.n) or judgement.has_rest(node.n) or not node.is_present
+    )
 
 
 def damage_of(store: RunStore) -> RunError | None:
@@ -87,7 +90,7 @@ def damage_of(store: RunStore) -> RunError | None:
     try:
         with store.transaction(writes=False):
             store.run()
-            store.tally()
+            store.evidence()
             for n in store.numbers():
                 store.task(n)
     except RunError as error:
@@ -107,7 +110,8 @@ def erase_tasks(runs_dir: Path, msg_ids: set[str]) -> list[Path]:
     for folder in run_folders(runs_dir):
         store = RunStore(folder)
         try:
-            numbers = [task.n for task in store.tasks() if not msg_ids.isdisjoint(task.messages)]
+            with store.transaction(writes=False):
+                numbers = [task.n for task in store.tasks() if not msg_ids.isdisjoint(task.messages)]
         except RunError:  # a damaged run must not hold up every erasure
             kept.append(folder)
             continue
@@ -166,6 +170,7 @@ def excuse_attempts(store: RunStore) -> None:
         with store.editing(n) as task:
             attempt = task.attempt
             attempt.boot = attempt.boot and _OTHER_BOOT
+            attempt.held_boot = attempt.held_boot and _OTHER_BOOT
             has_checkout = (store.folder / "checkouts" / attempt.agent).exists()
             if attempt.step == "work" or (attempt.step == "snapshot" and not has_checkout):
                 states.end(task, "reboot", "its host was restored, moved or uninstalled")

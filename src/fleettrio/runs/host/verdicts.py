@@ -1,14 +1,11 @@
-"""Keep each task's verdict in step with its verification, and describe that. Functions block, and raise `RunError`."""
+"""Conclude verifications, and describe what they say about a task. Functions block, and raise `RunError`."""
 
-from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.model.decisions import is_followed_up, is_present, open_matters, shown_verdict
-from fleettrio.runs.model.records import Run, Task
-from fleettrio.runs.model.verification import gaps_of, verdict_of
-from fleettrio.runs.model.verification_prompts import describe_gaps, repaired_prompt
+from fleettrio.runs.model.judge import Judgement
+from fleettrio.runs.model.records import Task
+from fleettrio.runs.model.verification import gaps_of, obstacle_of
+from fleettrio.runs.model.verification_prompts import describe_gaps
 from fleettrio.schema.runs import Addition, Verification
-
-_MAX_PATCH = 8_000
 
 
 def end_verifying(store: RunStore, verification: Task) -> None:
@@ -17,71 +14,74 @@ def end_verifying(store: RunStore, verification: Task) -> None:
     if verification.state != "verified":
         verification.claims = []
         verification.unverified = verification.unverified or verification.reason or verification.state
+
     verification.verified_by = verification.attempt.agent if verification.claims else ""
     verification.history = []
     verification.repairs = sorted({claim.n for claim in gaps_of(verification, verification.verifies)})
     verification.text = ""
-    verification.contains = verification.contains if verification.repairs else {}
-    apply_verdicts(store, verification)
+    verification.left = ""
 
-
-def apply_verdicts(store: RunStore, verification: Task) -> None:
-    for task in map(store.task, verification.verifies):
-        if task.verifier == verification.n:
-            task.verified = verdict_of(verification, task.n)
+    for n in verification.verifies if verification.changed_settings else ():
+        with store.editing(n) as task:
             task.changed_settings = sorted({*task.changed_settings, *verification.changed_settings})
-            if task.verified == "gap":
-                task.keep("repair", verification.commit)
-            store.put(task)
 
 
 def renew(store: RunStore) -> bool:
-    """Give another turn to the tasks whose verification has ended without a verdict. Return whether there are any."""
-    graph = store.graph()
-    ended = (store.task(node.n) for node in graph if node.verifier and not graph[node.verifier].is_verifying)
-    tasks = [
-        task
-        for task in ended
-        if not (task.verified or task.dropped_by or task.follow_ups or task.n in graph[task.verifier].repairs)
-    ]
-    for task in tasks:
-        task.verifier = 0
-        store.put(task)
-    return bool(tasks)
+    """Give another turn to the tasks that lack a verdict. Return whether there are any."""
+    case = store.judgement().case
+    numbers = [node.n for node in case.graph if case.verdicts.needs_verdict(node) and not node.is_erased]
+    for n in numbers:
+        if (latest := case.verdicts.latest(n)) and not latest.is_verifying:
+            with store.editing(latest.n) as verification:
+                del verification.subjects[n]
+    return bool(numbers)
 
 
-def open_gaps(store: RunStore, task: Task) -> str:
-    """Describe the gaps that await a decision, with their tests."""
-    return describe_gaps(gaps_of(store.task(task.verifier), [task.n])) if "gap" in open_matters(task) else ""
+def undecided_gaps(store: RunStore, judgement: Judgement, n: int) -> list[Task]:
+    """Return the verifications that have shown a gap of a step which is neither closed nor accepted."""
+    case = judgement.case
+    accepted = case.graph[n].accepted
+    return [store.task(node.n) for node in case.verdicts.open_gaps(n) if f"gap:{node.n}" not in accepted]
 
 
-def prepare_follow_up(store: RunStore, step: Task) -> tuple[str, int]:
-    """Return what the follow-up of a step must know about its verification, and whose failing tests it gets."""
-    is_closed = (step.is_gap_closed and is_followed_up(step)) or f"gap:{step.verifier}" in step.accepted
-    if step.verified == "gap" and not is_closed:
-        return describe_gaps(gaps_of(store.task(step.verifier), [step.n])), step.verifier
-    if step.verified != "repaired":
-        return "", 0
-    repair = store.task(step.verifier)
-    patch = Repository(store.folder).diff(repair.origin, repair.commit, _MAX_PATCH)
-    return repaired_prompt(gaps_of(repair, [step.n]), patch), 0
+def describe_undecided_gaps(store: RunStore, judgement: Judgement, n: int) -> str:
+    """Describe those gaps with their tests, for a follow-up or the next run."""
+    return describe_gaps([gap for each in undecided_gaps(store, judgement, n) for gap in gaps_of(each, [n])])
 
 
-def verification_of(store: RunStore, run: Run, task: Task) -> Verification | None:
-    if not task.verifier or (not shown_verdict(task) and (task.dropped_by or is_followed_up(task))):
-        return None
-    verification = store.task(task.verifier)
-    lines = "\n".join(claim.line for claim in verification.claims if claim.n == task.n)
-    if not task.verified:
-        is_missing = is_present(task) and not (verification.is_verifying or lines)
-        return Verification(missing=verification.unverified or "no-verdict") if is_missing else None
+def shown_verification(store: RunStore, judgement: Judgement, n: int) -> Task | None:
+    """Return the verification that a task's verdict comes from."""
+    case = judgement.case
+    step = case.graph.family(n)[0]
+    gaps = case.verdicts.open_gaps(step)
+    node = gaps[-1] if gaps else case.verdicts.latest(step)
+    return store.task(node.n) if node else None
+
+
+def verification_of(store: RunStore, judgement: Judgement, n: int) -> Verification | None:
+    run, graph, _, verdicts = judgement.case
+    verdict = verdicts.verdict(n)
+    is_missing = run.is_over and verdicts.needs_verdict(graph[n])
+    verification = shown_verification(store, judgement, n) if verdict or is_missing else None
+    if not (verdict and verification):
+        reason = (verification.unverified if verification else obstacle_of(run)) or "no-verdict"
+        return Verification(missing=reason) if is_missing else None
+
+    step = graph.family(n)[0]
+    lines = "\n".join(claim.line for claim in verification.claims if claim.n == step)
     found = Verification(verification.verified_by, lines)
-    if task.n in verification.repairs and verification.combined == "yes":
-        found.repair = Addition(None, verification.origin, verification.commit)
-    elif task.verified == "gap":
-        found.tests = Addition(f"run/{run.name}/gap-{task.n}", verification.verified_commit, verification.tests_commit)
-    if task.n in verification.repairs:
-        ending = verification.combined or verification.reason or verification.state
-        found.repair_failure = ending if task.verified == "gap" else ""
+    if verdict == "gap" and verification.tests_commit:
+        found.tests = Addition(f"run/{run.name}/gap-{n}", verification.verified_commit, verification.tests_commit)
+
+    if n in verification.repairs:
+        if verification.combined == "yes":
+            found.repair = Addition(None, verification.origin, verification.commit)
+        found.repair_failure = _repair_failure(verification) if verdict == "gap" else ""
         found.repaired_by = next((each.agent for each in reversed(verification.history) if not each.is_settlement), "")
     return found
+
+
+def _repair_failure(repair: Task) -> str:
+    if repair.combined == "yes" or repair.state == "no-change":  # it has passed the check, so the test is gone
+        return "disputed"
+    return repair.combined or repair.reason or repair.state

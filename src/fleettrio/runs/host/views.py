@@ -8,17 +8,18 @@ from collections import Counter
 import msgspec
 
 from fleettrio._util.answers import MAX_BODY_BYTES, cut_answer, shorten
-from fleettrio.errors import FAILED, WAITING
+from fleettrio.errors import FAILED
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.git.secrets import PRIVATE
 from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
-from fleettrio.runs.host.verdicts import verification_of
+from fleettrio.runs.host.verdicts import shown_verification, verification_of
 from fleettrio.runs.model import states
 from fleettrio.runs.model.answers import answers_of, last_answer
-from fleettrio.runs.model.decisions import decision_of, is_fruitless, open_matters, shown_verdict, undecided
-from fleettrio.runs.model.excerpts import NOT_DONE, caveat_in, failure_in, marked
+from fleettrio.runs.model.excerpts import NOT_DONE, admission_in, failure_in
 from fleettrio.runs.model.follow_ups import LEFT_OUT
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, Task
+from fleettrio.runs.model.graph import Node
+from fleettrio.runs.model.judge import Judgement
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Hold, Run, Task
 from fleettrio.schema.runs import MAX_TASKS, AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail, Usage
 
 UNREADABLE = "unreadable"
@@ -49,12 +50,9 @@ def combined_branch(run: Run) -> str:
     return f"run/{run.name}/all"
 
 
-def _undecided(store: RunStore, run: Run) -> dict[int, str]:
-    return undecided(store.tasks()) if run.undecided is None and run.combined_revision >= 0 else run.undecided or {}
-
-
-def _combined(store: RunStore, run: Run) -> Combined:
-    return run.combined.held() if "held" in _undecided(store, run).values() else run.combined
+def _combined(judgement: Judgement) -> Combined:
+    combined = judgement.case.run.combined
+    return combined.held() if judgement.is_held and combined.commit else combined
 
 
 def _branch(run: Run, task: Task) -> str:
@@ -62,18 +60,12 @@ def _branch(run: Run, task: Task) -> str:
     return f"run/{run.name}/{task.n}-{words}".rstrip("-")
 
 
-def _is_listed(run: Run, task: Task) -> bool:
-    """A verification is not, nor is an update while there is nothing to read or decide about it."""
-    if task.verifies:
-        return False
-    has_news = task.history or task.state not in SUCCEEDED or task.combined in LEFT_OUT
-    may_have_undone = "undone" in (run.undecided or {}).values()
-    return not task.sent or bool((has_news or may_have_undone) and task.dropped_by != "file")
-
-
-def _kept(run: Run, task: Task) -> dict[str, str]:
+def _kept(judgement: Judgement, task: Task) -> dict[str, str]:
+    run, _, _, verdicts = judgement.case
+    failed = (node for node in verdicts.open_gaps(task.n) if node.commit and node.combined != "yes")
+    kept = task.kept | {f"repair-{node.commit[:8]}": node.commit for node in failed if node.state not in UNFINISHED}
     prefix = f"refs/fleettrio/runs/{run.name}/{task.n}/"
-    return {prefix + label: commit for label, commit in task.kept.items() if not label.startswith(_WITHHELD)}
+    return {prefix + label: commit for label, commit in kept.items() if not label.startswith(_WITHHELD)}
 
 
 def _withheld(store: RunStore, task: Task) -> list[str]:
@@ -84,40 +76,46 @@ def _withheld(store: RunStore, task: Task) -> list[str]:
 def refs(store: RunStore) -> dict[str, str]:
     """Return the commit of each ref that `review` fetches."""
     with store.transaction(writes=False):
-        run = store.run()
-        combined = _combined(store, run)
+        judgement = store.judgement()
+        run, graph, _, verdicts = judgement.case
+        combined = _combined(judgement)
         found = {f"refs/heads/{combined.branch or combined.proposed}": combined.commit} if combined.commit else {}
-        for task in (task for task in store.tasks() if not task.verifies):
-            found |= _kept(run, task)
-            if task.verified == "gap" and (shown := verification_of(store, run, task)) and shown.tests:
-                found[f"refs/heads/{shown.tests.branch}"] = shown.tests.commit
-            if task.commit and task.origin == task.unresolved:  # no branch leads to it
-                found[f"refs/fleettrio/runs/{run.name}/{task.n}/origin-{task.origin[:8]}"] = task.origin
-            if task.commit and _is_listed(run, task):
+
+        for task in (task for task in store.tasks() if task.is_listed):
+            found |= _kept(judgement, task)
+            if task.commit:
                 found[f"refs/heads/{_branch(run, task)}"] = task.commit
+            shown = verification_of(store, judgement, task.n) if verdicts.open_gaps(task.n) else None
+            if shown and shown.tests:
+                found[f"refs/heads/{shown.tests.branch}"] = shown.tests.commit
+
+        # The clone needs each patch to tell whether it is merged.
+        for node in graph:
+            for end in _ends_without_branch(node):
+                found[f"refs/fleettrio/runs/{run.name}/patches/{end[:12]}"] = end
     return found
 
 
+def _ends_without_branch(node: Node) -> set[str]:
+    ends = {patch.end for patch in node.patches}
+    if node.is_own:
+        return ends if node.combined == "yes" else set()
+    return ends - {node.commit, *(patch.start for patch in node.patches if patch.start != patch.end)}
+
+
 def summary(store: RunStore, host: str) -> RunSummary:
-    with store.transaction(writes=False):
-        run = store.run()
-        tally = store.tally()
-        is_refused = run.state == "finished" and not run.combined.commit and _was_denied(store)
-        is_decided = not _undecided(store, run)
-        combined = _combined(store, run)
-        counts = Counter(_shown(task) for task in store.tasks("no-change") if not task.verifies)
-        verifying = next((store.task(n) for n in store.numbers(*UNFINISHED) if n > MAX_TASKS), None)
-        counts.subtract(_shown(store.task(n)) for n in run.updates)
-    for state, _, count in tally:
-        if state != "no-change":
-            counts["queued" if state == "waiting" else state] += count
-    is_settled = all(state == "no-change" or part in ("yes", "dropped") for state, part, _ in tally)
-    is_success = run.state == "finished" and is_settled and is_decided and combined.check != "failed" and not is_refused
-    if run.state == "running" and verifying:
-        run.reason = "verifying" if verifying.is_verifying else "repairing"
-    if run.state == "running" and is_disk_full(store.folder):  # which the runner may be unable to record
-        run.state = "stalled"
-        run.reason = "disk-full"
+    return summary_of(store, store.judgement(), host)
+
+
+def summary_of(store: RunStore, judgement: Judgement, host: str) -> RunSummary:
+    run, graph, _, _ = judgement.case
+    state, reason = run.state, run.reason
+    own = next((node for node in graph if node.is_own and node.state in UNFINISHED), None)
+    if state == "running" and own:
+        reason = "settling" if own.settles else "verifying" if own.is_verifying else "repairing"
+    if state == "running" and is_disk_full(store.folder):  # which the runner may be unable to record
+        state, reason = "stalled", "disk-full"
+
     return RunSummary(
         id=run.id,
         name=run.name,
@@ -125,26 +123,27 @@ def summary(store: RunStore, host: str) -> RunSummary:
         project=run.project,
         project_name=run.project_name,
         base=run.base,
-        state=run.state,
-        reason=run.reason,
+        state=state,
+        reason=reason,
         created_at=run.created_at,
         since=run.since,
         fetched_at=run.fetched_at,
-        counts=dict(+counts),
-        combined=combined,
-        exit_code=0 if is_success else FAILED if run.is_over else WAITING,
+        counts=dict(Counter(_shown(node) for node in graph if not (node.is_own or node.is_update))),
+        combined=_combined(judgement),
+        exit_code=judgement.exit_code,
+        branch=run.branch,
+        head=run.head,
         is_stopped=run.is_stopped,
     )
 
 
-def _shown(task: Task) -> str:
-    return "failed" if is_fruitless(task) else "queued" if task.state == "waiting" else task.state
+def _is_fruitless(task: Task | Node) -> bool:
+    """Return whether a task is shown as `failed`, although its successors treat it as `no-change`."""
+    return task.state == "no-change" and bool(task.left)
 
 
-def _was_denied(store: RunStore) -> bool:
-    """Return whether no task changed anything, and one of them was denied a request."""
-    tasks = store.tasks("no-change")
-    return not store.numbers(*SUCCEEDED) and any(task.denied and not task.dropped_by for task in tasks)
+def _shown(task: Task | Node) -> str:
+    return "failed" if _is_fruitless(task) else "queued" if task.state == "waiting" else task.state
 
 
 def unreadable(store: RunStore, host: str) -> RunSummary:
@@ -171,9 +170,10 @@ def unreadable(store: RunStore, host: str) -> RunSummary:
 def page(store: RunStore, host: str, first: int, room: int) -> RunView:
     """Return the run with the tasks from `first` that fit in `room` bytes, and at least one."""
     with store.transaction(writes=False):
-        run = store.run()
+        judgement = store.judgement()
+        run = judgement.case.run
         view = RunView(
-            summary=summary(store, host),
+            summary=summary_of(store, judgement, host),
             options=run.options,
             agents=run.agents,
             detail=run.detail or run.combined_output,
@@ -183,15 +183,15 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
             shell=run.shell,
             check_can_fail=run.check_can_fail,
             warnings=run.warnings,
-            look_first=_worst_blocker(store),
+            look_first=_worst_blocker(judgement),
             quota=run.quota,
             verifiers=run.verifiers if run.extra.verify else [],
             verification_usage=_verification_usage(store),
         )
         room -= len(msgspec.msgpack.encode(view)) + 16
         tasks = (store.task(n) for n in store.numbers() if 0 < first <= n)
-        for task in (task for task in tasks if _is_listed(run, task)):
-            row = _row(store, run, task)
+        for task in (task for task in tasks if task.is_listed):
+            row = _row(store, judgement, task)
             row.answer = row.answer and shorten(row.answer, _LISTED_ANSWER)
             room -= len(msgspec.msgpack.encode(row))
             if room < 0 and view.tasks:
@@ -202,37 +202,42 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunView:
 
 
 def _verification_usage(store: RunStore) -> Usage | None:
-    usages = [each.usage for each in store.verifications() if each.usage]
+    usages = [each.usage for each in store.own_tasks() if each.usage]
     return functools.reduce(Usage.plus, usages) if usages else None
 
 
-def _worst_blocker(store: RunStore) -> int:
-    counts = Counter(n for node in store.graph() for n in node.blocked_by) if store.numbers("blocked") else {}
+def _worst_blocker(judgement: Judgement) -> int:
+    counts = Counter(n for node in judgement.case.graph for n in node.blocked_by)
     return max(sorted(counts), key=counts.__getitem__, default=0)
 
 
 def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
     """Return a task. Its answers share what its other fields leave of `room` bytes."""
-    task = store.task(n, MAX_TASKS)
-    has_merge = (task.is_settled or task.resolved) and task.commit and task.unresolved
+    with store.transaction(writes=False):
+        task = store.task(n, MAX_TASKS)
+        judgement = store.judgement()
+        row = _row(store, judgement, task)
+        verification = shown_verification(store, judgement, n)
+
+    repository = Repository(store.folder)
+    resolution = task.resolution if task.commit and (task.is_settled or task.resolved) else None
     found = TaskDetail(
-        task=_row(store, store.run(), task),
+        task=row,
         text=task.text,
         follow_ups=[*task.follow_ups.values()],
         history=msgspec.convert(msgspec.to_builtins(task.history), list[AttemptView]),
         output=task.output,
         files=task.files,
-        changed_lines=task.findings.lines,
+        changed_lines="".join(hold.lines for hold in _open_holds(judgement, n)) or task.findings.lines,
         settlement=shorten(task.settlement, _LISTED_ANSWER) if task.is_settled or task.combined in LEFT_OUT else "",
-        merge_changes=Repository(store.folder).diff(task.unresolved, task.commit, _MERGE_BYTES) if has_merge else "",
+        merge_changes=repository.diff(resolution.start, resolution.end, _MERGE_BYTES) if resolution else "",
     )
-    if (shown := found.task.verification) and shown.lines:
-        verification = store.task(task.verifier)
+    if verification and (shown := row.verification) and shown.lines:
         found.repair_answer = shorten(last_answer(verification), _LISTED_ANSWER) if shown.repaired_by else ""
-        failure = verification.history and shown.repair_failure not in ("", "dropped")
+        failure = verification.history and shown.repair_failure not in ("", "dropped", "disputed")
         found.repair_output = (verification.attempt.detail or verification.output)[-_HELD_LINES:] if failure else ""
         patches = dict.fromkeys(claim.patch for claim in verification.claims if claim.n == n)
-        repair = shown.repair and Repository(store.folder).diff(shown.repair.origin, shown.repair.commit, _MERGE_BYTES)
+        repair = shown.repair and repository.diff(shown.repair.origin, shown.repair.commit, _MERGE_BYTES)
         found.verification_changes = repair or shorten("".join(patches), _MERGE_BYTES)
     answers = [answer.encode() for answer in answers_of(task)]
     share = max(_MIN_ANSWER_BYTES, (room - len(msgspec.msgpack.encode(found))) // len(answers) - 16)
@@ -248,29 +253,37 @@ def _cause(task: Task) -> str:
     return shorten(explanation or failure_in(task.output), _MAX_CAUSE)
 
 
-def _reason(run: Run, task: Task) -> str:
-    if is_fruitless(task):
+def _reason(judgement: Judgement, task: Task) -> str:
+    run = judgement.case.run
+    if _is_fruitless(task):
         return "unfinished"
     if task.state == "waiting":
         return "earlier-task"
-    if task.state == "queued" and run.state == "stalled":
-        return run.reason
-    if task.is_settling and (task.state == "queued" or task.reason == states.reason_of(task.attempt.step)):
-        return "settling"
     if task.state == "queued":
-        return "agent"
-    if task.combined == "dropped" and not (task.dropped_by or task.sent):
-        return "contains-dropped"
+        return run.reason if run.state == "stalled" else "agent"
+    if task.combined in LEFT_OUT and task.n in judgement.case.graph.settling:
+        return "settling"
     return "follow-up-unchanged" if task.state in SUCCEEDED and task.commit == task.start else task.reason
 
 
-def _row(store: RunStore, run: Run, task: Task) -> RunTask:
-    matters = open_matters(task)
+def _open_holds(judgement: Judgement, n: int) -> list[Hold]:
+    evidence = judgement.case.evidence
+    subjects = {matter.subject for matter in judgement.open.get(n, ())}
+    return [hold for hold in (*evidence.needed_edits, *evidence.wrong_lines) if hold.key in subjects]
+
+
+def _row(store: RunStore, judgement: Judgement, task: Task) -> RunTask:
+    run, _, evidence, verdicts = judgement.case
+    is_decidable = task.state not in UNFINISHED and not task.dropped_by  # a follow-up may yet change anything
+    kinds = judgement.kinds(task.n) if is_decidable else []
+    holds = _open_holds(judgement, task.n) if is_decidable else []
+    decision = judgement.decision(task.n) if is_decidable else None
+    numbers = (task.n, *(repair.n for repair in verdicts.repairs(task.n)))
     return RunTask(
         n=task.n,
         title=task.title,
         state=_shown(task),
-        reason=_reason(run, task),
+        reason=_reason(judgement, task),
         agent=task.attempt.agent if task.history and task.state not in UNSTARTED else None,
         branch=_branch(run, task) if task.commit else None,
         commit=task.commit or None,
@@ -281,46 +294,52 @@ def _row(store: RunStore, run: Run, task: Task) -> RunTask:
         combined=task.combined,
         questions=task.questions,
         changes=task.changes,
-        kept=bounded([*_kept(run, task)]),
+        kept=bounded([*_kept(judgement, task)]),
         withheld=_withheld(store, task),
         original_check=task.findings.original_check,
-        notes=_notes(task),
+        notes=_notes(task, holds, decision),
         stale_files=task.findings.stale,
         large_files=task.large_files,
         changed_settings=task.changed_settings,
         after=task.after,
         blocked_by=task.blocked_by,
         origin=task.origin if task.commit else None,
+        combined_commits=[evidence.commits[n] for n in numbers if n in evidence.commits and not task.dropped_by],
         settled=task.is_settled,
         resolved=task.resolved if task.commit else [],
         conflicts=task.conflicts if task.combined == "conflict" else [],
         conflicts_with=task.conflicts_with if task.combined == "conflict" else [],
         usage=task.usage,
         cause=_cause(task),
-        caveat=_caveat(task),
+        caveat=_caveat(judgement, task),
         needs_person=task.needs_person,
-        decision=decision_of(task),
-        to_decide=[*matters],
-        changed_lines=shorten(task.findings.lines, _HELD_LINES) if "tests" in matters else "",
-        undone_by=task.undone_by if task.combined == "yes" and "undone" not in task.taken_over else 0,
-        is_update=bool(task.sent),
+        decision=decision,
+        to_decide=kinds,
+        changed_lines=shorten("".join(hold.lines for hold in holds), _HELD_LINES),
+        undone_by=evidence.undone.get(task.n, 0) if decision else 0,
+        is_update=task.is_update,
         taken_over_from=[each.agent for each in task.history[:-1] if each.is_taken_over],
-        verified=shown_verdict(task),
-        verification=verification_of(store, run, task),
+        verified=verdicts.verdict(task.n),
+        verification=verification_of(store, judgement, task.n),
     )
 
 
-def _caveat(task: Task) -> str:
-    if "unfinished" in task.taken_over or not (task.state in SUCCEEDED or task.is_left_failing or is_fruitless(task)):
+def _caveat(judgement: Judgement, task: Task) -> str:
+    if not (task.state in SUCCEEDED or task.is_left_failing or _is_fruitless(task)):
         return ""
-    answer = last_answer(task)
-    left = task.left or marked(answer, NOT_DONE)  # 0.6.0 has stored only the answer
-    return shorten(f"{NOT_DONE} {left}" if left else caveat_in(answer), _MAX_CAUSE)
+
+    left = states.all_admissions(task.left, judgement.case.evidence.admissions.get(task.n, ""))
+    if not left:  # earlier releases have stored only the answer
+        return shorten(admission_in(last_answer(task)), _MAX_CAUSE)
+    is_withdrawn = "unfinished" not in judgement.kinds(task.n) and task.n not in judgement.accepted
+    return "" if is_withdrawn else shorten(f"{NOT_DONE} {left}", _MAX_CAUSE)
 
 
-def _notes(task: Task) -> list[str]:
+def _notes(task: Task, holds: list[Hold], decision: str | None) -> list[str]:
     findings = task.findings
-    needs_own_tests = findings.original_check == "failed" or findings.fails_combined
+    is_corrected = task.combined == "yes" and not decision
+    has_failed_trial = findings.original_check == "failed" and not is_corrected
+    needs_own_tests = has_failed_trial or any(hold.edits and hold.is_tried for hold in holds)
     notes = {
         "needs-own-tests": needs_own_tests,
         "check-changed": findings.check,

@@ -1,89 +1,172 @@
-"""Compare the caller's branch with a run's combined work, and send it to be merged with that."""
+"""Compare the caller's branch with a run's series, and send it to have the series replayed on it."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from fleettrio._util.transfers import Call, Progress
 from fleettrio._util.usertext import escaped
+from fleettrio.errors import USAGE
 from fleettrio.git.packing import Limit
+from fleettrio.git.projects.branches import list_refs, resolve
 from fleettrio.git.projects.packs import present, write_pack
 from fleettrio.git.projects.pieces import persist
 from fleettrio.git.projects.sending import upload
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.merged import git_of, is_on_own_branch
-from fleettrio.runs.laptop.progress import progress_since
+from fleettrio.runs.laptop.progress import Judged, progress_since
+from fleettrio.runs.model.follow_ups import LEFT_OUT
+from fleettrio.runs.model.judge import Standing
 from fleettrio.runs.model.records import RunError
-from fleettrio.schema.runs import PreparedRun, PrepareRun, RunResults, UpdateRun
+from fleettrio.schema.runs import Part, PreparedRun, PrepareRun, RunResults, RunSummary, RunView, UpdateRun
+
+_HEADS = "refs/heads/"
+_MAX_NAMED = 5
 
 
 class Position(NamedTuple):
-    """Where the caller's own branch is. The defaults are those of any other HEAD."""
+    """Where the branch is for which a run's work is meant."""
 
+    standing: Standing = "unknown"
     branch: str = ""
-    is_merged: bool = False
-    """Whether it has all the combined work, or has merged the combined branch, and has no dropped task."""
+    commit: str = ""
+    is_checked_out: bool = True
     behind: int = 0
-    """Otherwise, the number of its commits that the combined work lacks."""
-    needs_update: bool = False
-    """Whether there are any, or the combined work has a commit of the caller's that it no longer has."""
+    """The number of its commits that the combined work lacks."""
+    lost: Sequence[str] = ()
+    """The first of the commits that it no longer has, but the combined work does."""
     conflicts: list[str] | None = None
     """The files that conflict. None if this git cannot tell."""
-    dropped: Sequence[int] = ()
-    """The dropped tasks whose changes it has."""
+    parts: Sequence[Judged] = ()
     rest: frozenset[int] = frozenset()
     """The tasks that it still needs."""
 
+    @property
+    def dropped(self) -> list[int]:
+        """The dropped tasks whose changes it has."""
+        return [part.n for part, standing in self.parts if part.commit and standing == "merged" and _is_dropped(part)]
 
-def position_of(repo: ScratchRepository, run: RunResults) -> Position:
-    if not is_on_own_branch(repo, run.summary.name):
-        return Position()
+    def has(self, n: int) -> bool:
+        """Return whether it has any work of a task."""
+        return any(part.n == n and part.commit and standing == "merged" for part, standing in self.parts)
+
+
+def _is_dropped(part: Part) -> bool:
+    return part.state in ("dropped", "removed")
+
+
+def current_branch(repo: ScratchRepository, run_name: str = "") -> str:
+    """Return the branch that is checked out, or "" unless it is one of the caller's own."""
+    return escaped(repo.query("symbolic-ref", "--short", "HEAD")) if is_on_own_branch(repo, run_name) else ""
+
+
+def position_of(repo: ScratchRepository, run: RunSummary, results: RunResults | None) -> Position:
+    """Judge the branch that the run has recorded, unless the one that is checked out has merged the work."""
+    if results and results.summary.combined.commit != run.combined.commit:
+        results = None
+
+    current = current_branch(repo, run.name)
+    here = _position(repo, run, results, current, repo.head) if current else Position()
+    if run.branch in ("", current) or here.standing == "merged":
+        return here
+
+    commit = resolve(repo, _HEADS + run.branch)
+    if not commit:
+        return Position("gone", run.branch)
+    return _position(repo, run, results, run.branch, commit)._replace(is_checked_out=False)
+
+
+def _position(
+    repo: ScratchRepository, run: RunSummary, results: RunResults | None, branch: str, commit: str
+) -> Position:
+    position = Position("below", branch, commit)
+    if results:
+        progress = progress_since(repo, results, commit)
+        parts = progress.parts[run.id]
+        wanted = {part.n for part, _ in parts if not _is_dropped(part)}
+        position = position._replace(parts=parts, rest=frozenset(wanted - progress.closed(results)))
+
     git = git_of(repo)
-    progress = progress_since(repo, run)
-    parts = progress.parts[run.summary.id]
-    work = [each for each in parts if each.part.commit]
-    wanted = {part.n for part, _ in parts if part.state not in ("dropped", "removed")}
-    position = Position(
-        escaped(repo.query("symbolic-ref", "--short", "HEAD")),
-        dropped=[part.n for part, standing in work if standing == "merged" and part.n not in wanted],
-        rest=frozenset(wanted - progress.closed(run)),
-    )
-    tip = run.summary.combined.commit
-    combined = [standing for part, standing in work if part.final == tip and part.n in wanted]
-    is_fetched = bool(tip and present(repo, [tip]))
-    has_all = tip and (set(combined) == {"merged"} or (is_fetched and git.contains(repo.head, tip)))
-    if has_all and not position.dropped:
-        return position._replace(is_merged=True)
-    known = tip if tip and is_fetched else run.head
-    if not tip and run.summary.state == "finished":
+    head, tip = run.head or run.base, run.combined.commit
+    known = present(repo, filter(None, (head, tip)))
+    work = [each for each in position.parts if each.part.commit and each.part.state == "succeeded"]
+    combined = {standing for part, standing in work if part.final == tip}
+    has_all = combined == {"merged"} or (tip in known and git.contains(commit, tip or ""))
+    if tip and has_all and not position.dropped:
+        return position._replace(standing="merged")
+
+    has_head = head in known and git.contains(commit, head)
+    if commit == head or (has_head and tip in known and git.contains(tip or "", commit)):
         return position
-    if not (present(repo, [known]) and git("merge-base", repo.head, known, codes=(0, 1))):
+    if not tip and run.state == "finished" and all(standing == "merged" for _, standing in work):
+        return position  # there is nothing to replay
+
+    newest = tip if tip in known else head
+    return _moved(repo, position, head, newest) if head in known and newest else position._replace(standing="moved")
+
+
+def _moved(repo: ScratchRepository, position: Position, head: str, newest: str) -> Position:
+    """Describe how a branch differs from the combined work `newest`, which stands on `head`."""
+    git = git_of(repo)
+    behind = int(git("rev-list", "--count", position.commit, f"^{newest}", "--"))
+    lost = git("log", f"-{_MAX_NAMED}", "--format=%h %s", head, f"^{position.commit}", "--").splitlines()
+    position = position._replace(standing="moved", behind=behind, lost=[*map(escaped, lost)])
+    if lost or not behind:
         return position
-    behind = int(git("rev-list", "--count", repo.head, f"^{known}", "--"))
-    has_lost = run.head != run.summary.base and not (present(repo, [run.head]) and git.contains(repo.head, run.head))
-    position = position._replace(behind=behind, needs_update=bool(behind) or has_lost)
-    if not behind:
-        return position
-    merge = git.run(
-        "merge-tree", "--write-tree", "--name-only", "--no-messages", repo.head, known, codes=(0, 1, 128, 129)
-    )
+
+    options = ("--write-tree", "--name-only", "--no-messages")
+    merge = git.run("merge-tree", *options, position.commit, newest, codes=(0, 1, 128, 129))
     files = merge.stdout.decode(errors="replace").split("\n")[1:-1]
     return position._replace(conflicts=[*map(escaped, files)] if merge.returncode < 2 else None)
 
 
-def send_head(call: Call, repo: ScratchRepository, run: RunResults, progress: Progress) -> str:
-    """Have the host merge HEAD into the combined work, if it needs that. Say what happens."""
-    summary = run.summary
-    position = position_of(repo, run)
-    if not position.branch:
-        raise RunError("usage", "HEAD is not a branch of your own", "switch to the branch that is to get the work")
-    if not position.needs_update:
+def replaced_remotes(repo: ScratchRepository, run: RunSummary) -> list[str]:
+    """Return the remotes to which the caller has pushed a combined branch that the run has since replaced."""
+    branch, tip = run.combined.branch, run.combined.commit
+    if not (branch and tip):
+        return []
+    pushed = list_refs(repo, f"refs/remotes/*/{branch}")
+    replaced = (ref for ref, commit in pushed.items() if not git_of(repo).contains(tip, commit))
+    return [escaped(ref.removeprefix("refs/remotes/").removesuffix(f"/{branch}")) for ref in replaced]
+
+
+def send_branch(
+    call: Call, repo: ScratchRepository, view: RunView, results: RunResults, onto: str, progress: Progress
+) -> str:
+    """Have the host replay the series on the branch `onto`, by default the run's own. Say what happens."""
+    run = results.summary
+    branch = _branch_to_send(repo, run, onto)
+    position = _position(repo, run, results, branch, resolve(repo, _HEADS + branch))
+
+    has_left_out = any(task.combined in LEFT_OUT for task in view.tasks)
+    has_reverted = any(standing == "reverted" for _, standing in position.parts) and position.commit != run.head
+    is_needed = position.standing == "moved" or has_left_out or has_reverted
+    if not is_needed and run.branch in ("", branch):
         return "there is nothing to update"
-    prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(summary.host, run.profiles))
-    shared = present(repo, filter(None, (summary.base, run.head, summary.combined.commit)))
-    limit = Limit(prepared.limit, f"raise `[files] message_bytes` on {summary.host}, or merge by hand")
-    write_pack(repo, [repo.head], shared, pack := repo.folder / "pack", limit, thin=False)
-    upload(call, "run.upload", summary.host, prepared.transfer, prepared.piece, pack, progress)
-    persist(
-        call, "run.update", UpdateRun(summary.host, summary.id, prepared.transfer, repo.head, position.branch[:200])
-    )
-    return f"{summary.host} merges {position.branch} into the combined work, and checks the result"
+
+    prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(run.host, results.profiles))
+    shared = present(repo, filter(None, (run.base, run.head, run.combined.commit)))
+    limit = Limit(prepared.limit, f"raise `[files] message_bytes` on {run.host}, or rebase by hand")
+    write_pack(repo, [position.commit], shared, pack := repo.folder / "pack", limit, thin=False)
+    upload(call, "run.upload", run.host, prepared.transfer, prepared.piece, pack, progress)
+
+    request = UpdateRun(run.host, run.id, prepared.transfer, position.commit, branch)
+    request.merged = [part.commit for part, standing in position.parts if part.commit and standing == "merged"]
+    request.reverted = [part.commit for part, standing in position.parts if part.commit and standing == "reverted"]
+    persist(call, "run.update", request)
+    return f"{run.host} replays the tasks on {branch}, and checks the result"
+
+
+def _branch_to_send(repo: ScratchRepository, run: RunSummary, onto: str) -> str:
+    if onto:
+        if onto.startswith(f"run/{run.name}/") or _HEADS + onto not in list_refs(repo, _HEADS):
+            raise RunError(
+                "usage", f"--onto names {escaped(onto)}, which is no branch of your own", "correct it", USAGE
+            )
+        return onto
+
+    current = current_branch(repo, run.name)
+    if not current or run.branch not in ("", current):
+        text = f"the run's work is meant for {run.branch}, which is not checked out" if run.branch else ""
+        hint = "name the branch that is to get the work, with --onto BRANCH"
+        raise RunError("usage", text or "HEAD is not a branch of your own", hint, USAGE)
+    return current

@@ -129,6 +129,7 @@ def _add_progress(earlier: EarlierWork, tasks: TaskFile, progress: Progress, *, 
                 earlier.dropped.append(key)
         elif text := rest_prompt(item.left, item.follow_ups, item.failure, is_begun=item.state == "begun"):
             earlier.left[key] = text
+            earlier.gaps |= {key: item.gaps} if item.gaps else {}
 
 
 def _is_named(run: RunResults, plan: RunPlan) -> bool:

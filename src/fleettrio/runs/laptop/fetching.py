@@ -21,7 +21,7 @@ from fleettrio.git.projects.branches import SAVED, list_refs, place_all, update_
 from fleettrio.git.projects.packs import import_pack, present, sample_history
 from fleettrio.git.projects.pieces import in_pieces, persist
 from fleettrio.git.scratch_repository import ScratchRepository
-from fleettrio.runs.laptop.overwrites import hold_overwriting
+from fleettrio.runs.laptop.assessing import Assessment, assess
 from fleettrio.runs.laptop.results import fetch_results, local_name
 from fleettrio.runs.laptop.saved_reviews import save_review
 from fleettrio.schema.base import Commit
@@ -53,6 +53,7 @@ class Review(NamedTuple):
 
     view: RunView
     warnings: list[str]
+    assessment: Assessment = Assessment()
 
 
 def read_run(call: Call, host: str, run_id: str) -> RunView:
@@ -112,29 +113,27 @@ def _fetch(
         setattr(each, field, None)
     if warnings:
         view.summary.exit_code = view.summary.exit_code or FAILED
-    warnings += _place(repo, run.name, view, index, last, accepted)
     fetch_results(functools.partial(persist, call), repo, run.host, run.id)
+    assessment = assess(repo, view, accepted)
+    warnings += _place(repo, run.name, view, index, last)
     try:
         warnings += filter(None, [persist(call, "run.fetched", transfer).detail])
     except FleetTrioError as error:
         warnings.append(f"{run.host} was not told of this fetch, so it keeps the run: {error}")
-    return Review(view, warnings)
+    return Review(view, warnings, assessment)
 
 
-def _place(
-    repo: ScratchRepository, run_name: str, view: RunView, index: dict[str, str], last: str, accepted: Collection[int]
-) -> list[str]:
+def _place(repo: ScratchRepository, run_name: str, view: RunView, index: dict[str, str], last: str) -> list[str]:
     """Create the branches and refs of `index`, give `view` the branches' local names, and return any warnings."""
     summary = view.summary
     names = [f"run/{run_name}/{name}" for name in ("all", "proposed")]
     branches = {ref.removeprefix(_HEADS): commit for ref, commit in index.items() if ref.startswith(_HEADS)}
-    if summary.combined.branch or summary.combined.proposed:
-        if hold_overwriting(repo, view, accepted):
-            summary.combined = summary.combined.held()
-            summary.exit_code = summary.exit_code or FAILED
-            branches[names[1]] = branches.pop(names[0], "") or branches[names[1]]
-    else:  # nothing has looked at the combined work that the index may have
-        branches = {name: commit for name, commit in branches.items() if name not in names}
+    # Only the commit that has been judged gets a branch, under the name that the judge has chosen.
+    branches = {name: commit for name, commit in branches.items() if name not in names}
+    judged = summary.combined.branch or summary.combined.proposed
+    if judged in names and summary.combined.commit:
+        branches[judged] = summary.combined.commit
+
     placed = place_all(repo, branches, last)
     _keep(repo, {ref: commit for ref, commit in index.items() if ref.startswith(_KEPT)})
     for each, field, branch in _branches(view):

@@ -10,7 +10,7 @@ from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.merged import Standing, is_on_own_branch, standings
 from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import file_of
-from fleettrio.schema.runs import MergedRun, Part, RunResults
+from fleettrio.schema.runs import GapTests, MergedRun, Part, RunResults
 
 
 @dataclasses.dataclass
@@ -21,6 +21,7 @@ class Item:
     left: list[str] = dataclasses.field(default_factory=list)
     follow_ups: list[str] = dataclasses.field(default_factory=list)
     failure: str = ""
+    gaps: list[GapTests] = dataclasses.field(default_factory=list)
 
     @property
     def is_done(self) -> bool:
@@ -35,9 +36,11 @@ class Judged(NamedTuple):
 
 
 class Progress:
-    """The items of `runs`, which are oldest first. Only the runs that have one of `keys` are judged."""
+    """The items of `runs`, oldest first, in `head` or else HEAD. Only runs that have one of `keys` are judged."""
 
-    def __init__(self, repo: ScratchRepository, runs: Iterable[RunResults], keys: Collection[str]) -> None:
+    def __init__(
+        self, repo: ScratchRepository, runs: Iterable[RunResults], keys: Collection[str], head: str = ""
+    ) -> None:
         self.items = defaultdict[str, Item](Item)
         self.parts = defaultdict[str, list[Judged]](list)
         """By the id of their run."""
@@ -47,7 +50,7 @@ class Progress:
                 self.items[key] = Item("merged" if _has_base(repo, run) else "open")
             recorded.update(part.key for part in run.parts)
             if any(part.key in keys for part in run.parts):
-                self.parts[run.summary.id] = [*map(Judged, run.parts, standings(repo, run), strict=True)]
+                self.parts[run.summary.id] = [*map(Judged, run.parts, standings(repo, run, head), strict=True)]
             by_key = defaultdict[str, list[Judged]](list)
             for each in self.parts[run.summary.id]:
                 by_key[each.part.key].append(each)
@@ -62,7 +65,7 @@ class Progress:
         return {part.n for part, _ in parts} - {part.n for part in is_open if not self.items[part.key].is_done}
 
 
-def progress_since(repo: ScratchRepository, run: RunResults) -> Progress:
+def progress_since(repo: ScratchRepository, run: RunResults, head: str = "") -> Progress:
     """Return the progress of one run's items."""
     file = file_of(run.source)
     runs = [
@@ -71,7 +74,7 @@ def progress_since(repo: ScratchRepository, run: RunResults) -> Progress:
         if file_of(each.source) == file and (file or each.stem == run.stem) and each.summary.id != run.summary.id
     ]
     runs = sorted((*runs, run), key=lambda each: each.summary.created_at)
-    return Progress(repo, runs, {part.key for part in run.parts})
+    return Progress(repo, runs, {part.key for part in run.parts}, head)
 
 
 def report_merged(call: Call, repo: ScratchRepository, run: RunResults, progress: Progress) -> None:
@@ -92,11 +95,13 @@ def _after(item: Item, parts: list[Judged]) -> Item:
     if standing != "merged" or (first.is_rest and not is_begun):
         asked = [*item.follow_ups, *(text for part, _ in wanted for text in part.follow_ups)]
         failure = wanted[-1].part.failure or ("" if first.commit else item.failure)
-        return item if item.state == "merged" else Item("begun" if is_begun else "open", item.left, asked, failure)
-    left = [part.left for part, standing in wanted if standing == "merged" and part.left]
+        if item.state == "merged":
+            return item
+        return Item("begun" if is_begun else "open", item.left, asked, failure, item.gaps)
+    left = [part.left for part, _ in wanted if part.left]
     asked = [text for part, standing in wanted if standing != "merged" for text in part.follow_ups]
     if left or asked:
-        return Item("begun", left, asked, wanted[-1].part.failure)
+        return Item("begun", left, asked, wanted[-1].part.failure, [gap for part, _ in wanted for gap in part.gaps])
     return Item("merged" if is_begun or any(part.commit for part, _ in wanted) else "no-change")
 
 

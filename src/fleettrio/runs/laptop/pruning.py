@@ -38,21 +38,25 @@ def prune_branches(repo: ScratchRepository, *, remove: bool) -> Branches:
         combined = next((fetched[name] for name in sorted(fetched) if name.endswith(("/all", "/proposed"))), "")
         names = {*fetched, *(name.replace("/", "-") for name in fetched)}
         own = {name for name in tips if re.sub(r"\.\d+$", "", name) in names}
-        if own and combined and _is_merged(repo, run, combined):
+        if own and combined and (work := _merged_work(repo, run, combined)):
             found |= own
             merged |= own & (in_head | _reached(repo, combined))
+            merged |= {name for name in own if tips[name] in work.intersection(fetched.values())}
     merged -= in_use(repo)
     if remove:
         update_refs(repo, [f"delete {_HEADS}{name} {tips[name]}" for name in merged])
     return Branches(sorted(merged), sorted(found - merged))
 
 
-def _is_merged(repo: ScratchRepository, name: str, combined: str) -> bool:
+def _merged_work(repo: ScratchRepository, name: str, combined: str) -> set[str]:
+    """Return the combined commit and those of its tasks, unless HEAD lacks the work of one."""
     results = load_results(repo, name)
     if not results or results.summary.combined.commit != combined:
-        return has_work_of(repo, combined)
+        return {combined} if has_work_of(repo, combined) else set()
+
     judged = zip(results.parts, standings(repo, results), strict=True)
-    return all(standing == "merged" for part, standing in judged if part.commit and part.final == combined)
+    found = {part.commit: standing for part, standing in judged if part.commit and part.final == combined}
+    return {combined, *found} if all(standing == "merged" for standing in found.values()) else set()
 
 
 def _fetched_runs(repo: ScratchRepository) -> dict[str, dict[str, str]]:

@@ -13,6 +13,7 @@ from fleettrio.git.projects.sending import limit_of, offer_project, upload
 from fleettrio.git.scope import project_scope
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.host.starting import check_committed
+from fleettrio.runs.laptop.branch_updates import current_branch
 from fleettrio.runs.laptop.continuing import continuation, namesakes, refresh
 from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.git_rules import branches_to_send
@@ -57,6 +58,7 @@ def send_run(
         project=offer.project,
         project_name=offer.name,
         base=continued.updated.summary.base if continued.updated else repo.head,
+        branch=current_branch(repo),
         tasks=continued.tasks.tasks,
         options=plan.options,
         omitted=[name for name in plan.omitted if name in RunOptions.__struct_fields__],

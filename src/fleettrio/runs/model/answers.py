@@ -1,4 +1,4 @@
-"""Put a task's answers in order, for its review and for its commit on the combined branch."""
+"""Put a task's answers in order, for its review and for the prompts of later tasks."""
 
 from fleettrio.runs.model.records import Task
 
@@ -9,13 +9,6 @@ _LATER_ATTEMPT = "\n\nIn another attempt:\n"
 def answers_of(task: Task) -> list[str]:
     """Return all that was answered to the task's text, and then to each follow-up. An entry can be empty."""
     return [*map(_LATER_ATTEMPT.join, _by_request(task))]
-
-
-def commit_body(task: Task) -> str:
-    """Return the follow-ups and the answers, without those of attempts that were discarded."""
-    requests = ["", *(f"Follow-up: {text}" for text in task.follow_ups.values())]
-    pairs = zip(requests, _by_request(task), strict=True)
-    return "\n\n".join(text.strip() for request, answers in pairs for text in (request, *answers[-1:]) if text.strip())
 
 
 def last_answer(task: Task) -> str:

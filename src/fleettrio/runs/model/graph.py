@@ -1,5 +1,6 @@
 """The order of a run's tasks, and what follows from it, without I/O."""
 
+import hashlib
 import heapq
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
@@ -7,7 +8,9 @@ from collections.abc import Collection, Iterable, Iterator
 import msgspec
 
 from fleettrio.errors import USAGE
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, RunError, Task
+from fleettrio.runs.model.patches import Form, Patch
+from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Claim, RunError, Task
+from fleettrio.schema.runs import MAX_TASKS
 
 
 class Node(msgspec.Struct, kw_only=True):
@@ -20,30 +23,63 @@ class Node(msgspec.Struct, kw_only=True):
     after: list[int] = []
     blocked_by: list[int] = []
     continues: int = 0
-    sent: str = ""
+    answers_for: list[str] = []
     commit: str = ""
-    contains: dict[int, str] = {}
+    origin: str = ""
+    patches: list[Patch] = []
+    forms: list[Form] = []
+    place: int = 0
+    basis: str = ""
+    files: list[str] = []
+    follow_ups: dict[str, str] = {}
+    fallback: str = ""
     combined: str | None = None
+    left: str = ""
+    denied: list[str] = []
+    accepted: list[str] = []
+    waived: str = ""
     dropped_by: str = ""
     is_erased: bool = False
+    is_update: bool = False
     is_left_failing: bool = False
-    is_settling: bool = False
+    is_settled: bool = False
     settled_for: list[str] = []
-    verifier: int = 0
-    verified: str | None = None
+    settlements: int = 0
+    settles: list[int] = []
     verifies: list[int] = []
+    subjects: dict[int, str] = {}
     is_verifying: bool = False
+    claims: list[Claim] = []
     repairs: list[int] = []
+
+    @property
+    def is_own(self) -> bool:
+        """Whether the run has added it for itself."""
+        return self.n > MAX_TASKS
+
+    @property
+    def is_present(self) -> bool:
+        """Whether the combined work has all that it has done, which may be nothing."""
+        return not self.dropped_by and (self.combined == "yes" or self.state == "no-change")
+
+    @property
+    def has_passed_work(self) -> bool:
+        return self.state in (*SUCCEEDED, "no-change") or bool(self.fallback)
+
+    @property
+    def owners(self) -> list[int]:
+        """The listed tasks that answer for its work."""
+        return self.repairs or [self.n]
 
 
 class Graph:
-    """A run's tasks at one moment. Iteration yields predecessors first, and otherwise goes by number."""
+    """A run's tasks at one moment. Iteration yields predecessors first, and otherwise goes by place and number."""
 
     def __init__(self, nodes: Collection[Node]) -> None:
         self._nodes = {node.n: node for node in nodes}
         self._follow_ups = sorted((node for node in nodes if node.continues), key=lambda node: node.n)
-        self._doubtful = {node.n for node in nodes if not self._is_wanted(node, None)}
-        """All others are wanted with any commit."""
+        self.settling = {n for node in nodes for n in node.settles}
+        """The tasks for which a settlement is at work."""
         self._ancestors: dict[int, int] = {}
         """A bit for each."""
         successors = defaultdict[int, list[Node]](list)
@@ -51,14 +87,14 @@ class Graph:
             for n in node.after:
                 successors[n].append(node)
         missing = {node.n: len(node.after) for node in nodes}
-        ready = sorted(node.n for node in nodes if not node.after)
+        ready = sorted((node.place, node.n) for node in nodes if not node.after)
         while ready:
-            n = heapq.heappop(ready)
+            _, n = heapq.heappop(ready)
             self._ancestors[n] = self._behind(self[n].after) | sum(1 << each for each in self[n].after)
             for node in successors[n]:
                 missing[node.n] -= 1
                 if not missing[node.n]:
-                    heapq.heappush(ready, node.n)
+                    heapq.heappush(ready, (node.place, node.n))
         if stuck := self._nodes.keys() - self._ancestors.keys():
             problem = f"the new order makes task {min(stuck)} wait for a task that builds on it"
             raise RunError("cycle", problem, "restore the order of the tasks that have begun", USAGE)
@@ -75,7 +111,14 @@ class Graph:
     def note_state(self, task: Task) -> None:
         """Record a change to a task that keeps its place in the order."""
         self._nodes[task.n] = msgspec.convert(task, Node, from_attributes=True)
-        self._doubtful.add(task.n)
+
+    def ancestors(self, n: int) -> list[Node]:
+        return [node for node in self if self.builds_on(n, node.n)]
+
+    def basis(self, n: int) -> str:
+        """Return a digest of the work on which a task builds."""
+        ends = sorted(node.patches[-1].end for node in self.ancestors(n) if node.patches)
+        return hashlib.sha256(" ".join(ends).encode()).hexdigest()[:16]
 
     def descendants(self, *numbers: int) -> list[Node]:
         """Return all that builds on any of the tasks, and is not dropped."""
@@ -94,9 +137,7 @@ class Graph:
 
     def builders(self, n: int) -> list[Node]:
         """Return the tasks that have built on a task, or are doing so, and whose own work may be combined."""
-        begun = (*SUCCEEDED, "no-change", "working", "checking")
-        nodes = (node for node in self.descendants(n) if node.state in begun or node.is_settling)
-        return [node for node in nodes if not self.has_unwanted_work(node.contains)]
+        return [node for node in self.descendants(n) if node.has_passed_work or node.state in ("working", "checking")]
 
     def furthest(self, numbers: Collection[int]) -> list[int]:
         """Return those on which none of the others builds."""
@@ -112,14 +153,6 @@ class Graph:
                 found.update(node.after)
         return sorted(found)
 
-    def has_unwanted_work(self, contains: dict[int, str]) -> bool:
-        """Return whether a commit with the work of these tasks can never be combined."""
-        return not all(self._is_wanted(self[n], contains[n]) for n in contains.keys() & self._doubtful)
-
-    def can_combine(self, node: Node) -> bool:
-        is_final = not any(self[n].state in UNFINISHED for n in node.contains)
-        return node.state in SUCCEEDED and is_final and not (node.dropped_by or self.has_unwanted_work(node.contains))
-
     def unstarted(self) -> Iterator[tuple[Node, str, list[int]]]:
         """Yield each task that has yet to start, with its due state and the tasks that block it."""
         causes: dict[int, set[int]] = {}  # what blocks the successors of each
@@ -130,12 +163,12 @@ class Graph:
                 blockers.update(n for n in furthest if self[n].is_left_failing)
             must_wait = not awaited.isdisjoint(node.after)
             state = node.state
-            if state in UNSTARTED and not node.is_settling:
+            if state in UNSTARTED:
                 state = "blocked" if blockers else "waiting" if must_wait else "queued"
                 yield node, state, sorted(blockers)
             if state in UNFINISHED or (must_wait and (state == "no-change" or node.is_left_failing)):
                 awaited.add(node.n)
-            is_usable = (state in SUCCEEDED or node.is_left_failing) and not self.has_unwanted_work(node.contains)
+            is_usable = state in SUCCEEDED or node.is_left_failing
             if node.dropped_by or not (is_usable or state in (*UNFINISHED, "blocked", "no-change")):
                 causes[node.n] = {node.n}
             else:
@@ -146,8 +179,3 @@ class Graph:
         for n in numbers:
             bits |= self._ancestors[n]
         return bits
-
-    @staticmethod
-    def _is_wanted(node: Node, commit: str | None) -> bool:
-        may_succeed = node.state in (*SUCCEEDED, *UNFINISHED)
-        return not node.dropped_by and (may_succeed or (node.is_left_failing and node.commit == commit))

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from fleettrio._util.answers import fit_answer, shorten
 from fleettrio.runs.model.excerpts import NEEDS_PERSON, NOT_DONE
-from fleettrio.runs.model.records import Run, Task
+from fleettrio.runs.model.records import Run, Settling, Task
 from fleettrio.runs.model.rights import is_confined
 from fleettrio.schema.runs import MAX_TASKS
 
@@ -59,6 +59,8 @@ _SETTLE = (
     "This task is finished, but it could not be combined with the other tasks. Its work is in your files, so do not "
     "do it again. Only make it work together with theirs, keep all that either side does, and weaken no test."
 )
+_NEW_FILES = "Your last turn's work is saved, and your files have been replaced. Read them again before you edit them."
+_LOCKS = "These lock files lack the tasks' changes. Regenerate them with the project's tools, and change nothing else:"
 _TAKE_OVER = (
     "You take this task over from another agent, whose work is in your files. Find the cause of its failure, and keep "
     "or replace that work as you see fit. Weaken no test."
@@ -97,16 +99,18 @@ class Briefing(NamedTuple):
     """The other tasks that a follow-up or a settlement gets."""
     conflicts: Sequence[str] | None = None
     """The files that conflict, or None if no merge is in progress."""
+    commits: str = ""
+    """The subjects of the user's commits since the run began."""
     is_step: bool = False
     has_successors: bool = False
 
 
 def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
-    writable = "".join(f"{path}, " for path in run.extra.write)
-    boundary = _BOUNDARY.format(writable) if is_confined(run, task.attempt.profile) else ""
+    boundary = _boundary(task, run)
     if task.is_verifying:
         return "\n\n".join(filter(None, (task.text, boundary, f"The check is:\n{run.options.check}")))
-    parts = [task.text, *_neighbours(task, briefing), *_history(task)]
+    parts = [task.text, _NEW_FILES if task.attempt.settled else "", *_neighbours(task, briefing), *_history(task)]
+    parts.append(_quoted("This was left undone, so do it too, or mark it again:", task.left))
     parts.append(_quoted(_RETRY if task.own_start is None else _TAKE_OVER, task.last_failure))
     if briefing.conflicts is not None:
         parts.append(_MERGE + _listed(" These files conflict:", briefing.conflicts))
@@ -123,6 +127,32 @@ def first_prompt(task: Task, run: Run, briefing: Briefing) -> str:
     return "\n\n".join(filter(None, parts))
 
 
+def settlement_prompt(task: Task, subject: Task, settling: Settling, run: Run, briefing: Briefing) -> str:
+    """Ask the agent of `task` to fit the finished work of `subject` to the work before it."""
+    parts = [subject.text, _NEW_FILES if task.attempt.settled else ""]
+    parts += (f"An earlier follow-up:\n{text}" for text in subject.follow_ups.values())
+    parts.append(_quoted(f"{_SETTLE} Its answer was:", _end(subject.answer or "(none)", _MAX_ANSWERS // 4)))
+
+    others = [f"- {shorten(briefing.titles[n], _MAX_TITLE)}" for n in reversed(briefing.merged)]
+    parts.append(_listed("Your files have the work of these tasks:", others))
+    parts.append(_quoted("They also have these commits of the operator's, whose changes must stay:", briefing.commits))
+
+    if settling.reason == "conflict":
+        parts.append(_MERGE + _listed(" These files conflict:", settling.conflicts))
+    if settling.reason == "locks":
+        parts.append(_listed(_LOCKS, settling.stale_locks))
+    if settling.reason == "breaks-check":
+        parts += [problem_of(subject), f"Your work counts only if this check passes:\n{run.options.check}"]
+    elif run.options.check:
+        parts.append(f"Once all tasks are combined, they must pass this check:\n{run.options.check}")
+    return "\n\n".join(filter(None, (*parts, _RULES, _boundary(task, run))))
+
+
+def _boundary(task: Task, run: Run) -> str:
+    writable = "".join(f"{path}, " for path in run.extra.write)
+    return _BOUNDARY.format(writable) if is_confined(run, task.attempt.profile) else ""
+
+
 def _neighbours(task: Task, briefing: Briefing) -> Iterator[str]:
     """Name tasks by their titles, since a plan has numbers of its own."""
 
@@ -133,7 +163,9 @@ def _neighbours(task: Task, briefing: Briefing) -> Iterator[str]:
     nearest = sorted(listed, key=lambda n: abs(n - task.n))
     others = [f"- {title(n)}" for n in (*sorted(nearest[:_MAX_NAMES]), *nearest[_MAX_NAMES:])]
     yield _listed("Do only your own task, which is the one above. These are the other tasks:", others)
-    yield _listed("Your files have the work of these tasks:", [f"- {title(n)}" for n in briefing.merged])
+    yield _listed(
+        "Your files have the work of these tasks:", [f"- {title(n)}" for n in briefing.merged if n in briefing.titles]
+    )
     room = _MAX_ANSWERS
     for at, each in enumerate(briefing.predecessors):
         share = max(room // (4 if at == 0 else 6), _MIN_ANSWER)  # the nearest get most
@@ -147,17 +179,18 @@ def _neighbours(task: Task, briefing: Briefing) -> Iterator[str]:
 
 def _history(task: Task) -> Iterator[str]:
     follow_ups = [*task.follow_ups.values()]
-    if follow_ups or task.is_settling:
-        is_present = (task.start or task.continues) and not task.restores
-        done = "Its work is in your files" if is_present else "None of its work is in your files"
-        opening = _SETTLE if task.is_settling else f"This task was attempted before. {done}."
-        answer = fit_answer(task.earlier_answer.encode(), _MAX_ANSWERS).decode()
-        yield f"{opening} Its answer was:\n{answer or '(none)'}"
-        yield task.earlier_problem
-        yield _quoted("This was left undone, so do it too, or mark it again:", "" if task.is_settling else task.left)
-        last = [] if task.is_settling else [follow_ups.pop()]
-        yield from (f"An earlier follow-up:\n{text}" for text in follow_ups)
-        yield from (f"Now do this:\n{text}" for text in last)
+    is_continued = bool(task.start) and task.own_start != ""
+    if not (follow_ups or is_continued):
+        return
+
+    is_undone = any(key.startswith("undone:") for key in task.answers_for)
+    is_present = (task.start or task.continues) and not is_undone
+    done = "Its work is in your files" if is_present else "None of its work is in your files"
+    answer = fit_answer(task.earlier_answer.encode(), _MAX_ANSWERS).decode()
+    yield f"This task was attempted before. {done}. Its answer was:\n{answer or '(none)'}"
+    yield task.earlier_problem
+    yield from (f"An earlier follow-up:\n{text}" for text in follow_ups[:-1])
+    yield from (f"Now do this:\n{text}" for text in follow_ups[-1:])
 
 
 def problem_of(task: Task) -> str:
@@ -206,7 +239,8 @@ def rest_prompt(left: Sequence[str], follow_ups: Sequence[str], failure: str, *,
 def finish_prompt(left: str) -> str:
     return (
         f"You have marked this as not done:\n{left}\n\nDo it now, unless it belongs to another task. If you cannot, "
-        f"keep your work, and report no failure. Then give your answer for the whole task again. {_MARKS}"
+        f"keep your work, and report no failure. Then give your answer for the whole task again. {_MARKS} "
+        f"If nothing is left, write `{NOT_DONE} nothing`."
     )
 
 

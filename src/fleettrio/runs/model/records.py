@@ -6,7 +6,18 @@ from typing import Literal
 import msgspec
 
 from fleettrio.errors import FAILED, FleetTrioError
-from fleettrio.schema.runs import AttemptView, Changes, Combined, ExtraOptions, RunAgent, RunOptions, Usage, Window
+from fleettrio.runs.model.patches import Form, Patch, Span
+from fleettrio.schema.runs import (
+    MAX_TASKS,
+    AttemptView,
+    Changes,
+    Combined,
+    ExtraOptions,
+    RunAgent,
+    RunOptions,
+    Usage,
+    Window,
+)
 from fleettrio.states import ERASED_TEXT
 
 UNFINISHED = ("waiting", "queued", "working", "checking")
@@ -40,23 +51,53 @@ class Findings(msgspec.Struct, kw_only=True):
     tests: list[str] = []
     check: list[str] = []
     lines: str = ""
-    weakens: bool = False
-    is_unrestorable: bool = False
     doubted: list[str] = []
     digest: str = ""
-    """The last seven are as in `audit.weakening.Audit`."""
-    found: str = ""
-    """The commit with the tests against which it was judged."""
-    covers: list[int] = []
-    """The held tasks whose earlier tests those include, because it is their follow-up."""
+    """The last five are as in `audit.weakening.Audit`."""
     original_check: str | None = None
-    fails_combined: bool = False
-    """Whether the combined work fails the check with those tests."""
     stale: list[str] = []
     misses_change: bool = False
     """Whether the check also passes with its new tests, but without its other changes."""
-    withdrawn: list[str] = []
-    """The verifier's tests that a repair has removed or changed, and that would still fail."""
+
+
+class Edit(msgspec.Struct):
+    """A change to a file of tests or of the check, without its context."""
+
+    path: str
+    marks: list[str]
+    """A digest of each removed or added line."""
+
+
+class Hold(msgspec.Struct):
+    """Lines of the combined work that the commit of task `n` has changed, and that a person must see."""
+
+    n: int
+    key: str
+    lines: str
+    """As a patch."""
+    edits: list[Edit] = []
+    is_tried: bool = True
+    """False if no trial can restore those lines alone."""
+
+
+class Evidence(msgspec.Struct, kw_only=True):
+    """What the runner has found out about the series that ends in `tip`."""
+
+    tip: str = ""
+    commits: dict[int, str] = {}
+    """That of each task in the series."""
+    needed_edits: list[Hold] = []
+    """The unaccepted edits of tests without which the tip fails the check."""
+    accepted_edits: list[int] = []
+    """The tasks whose accepted edits the tip has."""
+    wrong_lines: list[Hold] = []
+    """The user's new lines that the tip lacks, and the removed ones that it has."""
+    undone: dict[int, int] = {}
+    """For each task whose work the tip lacks, the task that has removed it. The user is 0."""
+    admissions: dict[int, str] = {}
+    """What the settlements in the series have left undone."""
+    closed_gaps: list[tuple[int, int]] = []
+    """The verification and the task of each gap whose tests the tip passes."""
 
 
 class Claim(msgspec.Struct):
@@ -87,6 +128,47 @@ class Passed(msgspec.Struct):
     turns: int
 
 
+class Footing(msgspec.Struct, kw_only=True):
+    """What the work on a task's present request stands on."""
+
+    origin: str = ""
+    """The commit without any of the task's work."""
+    start: str = ""
+    """That of the new patch."""
+    kept: int = 0
+    """How many of the task's patches stay before the new one."""
+    onto: str = ""
+    """The user's commit below it."""
+    basis: str = ""
+    """As `Graph.basis` was at that time."""
+    unresolved: str = ""
+    """The files as the agent found them, if the task's earlier work had a conflict."""
+    is_late: bool = False
+    """Whether it has the work of all other tasks, and therefore comes after them."""
+
+
+class Settling(msgspec.Struct, kw_only=True):
+    """A patch of task `n` that an agent is fitting to the work before it."""
+
+    n: int
+    reason: str
+    """`conflict`, `breaks-check`, or `locks` for the lock files that must be regenerated."""
+    of: Span
+    """The task's own work."""
+    taken: Span
+    """The form of it that the agent gets."""
+    origin: str
+    """The work before it."""
+    onto: str
+    before: list[int]
+    """The tasks in `origin`."""
+    stale_locks: list[str] = []
+    given: str = ""
+    """The files as the agent found them, with any conflict markers."""
+    conflicts: list[str] = []
+    answer: str = ""
+
+
 class Attempt(AttemptView, kw_only=True):
     """An attempt, with all that a new runner needs to continue it."""
 
@@ -94,6 +176,12 @@ class Attempt(AttemptView, kw_only=True):
     step: Step = "prepare"
     boot: str = ""
     """Identifies the boot in which its agent started. Empty before that."""
+    held_boot: str = ""
+    """Its `boot`, while the agent waits for new files."""
+    settling: Settling | None = None
+    """The subject of the current turn, unless that is the task itself."""
+    settled: list[int] = msgspec.field(default_factory=list)
+    """The task of each patch that it has settled."""
     prompt: str = ""
     """The message of the current turn, which a repeated send must not change."""
     worked_s: float = 0.0
@@ -108,9 +196,9 @@ class Attempt(AttemptView, kw_only=True):
     """The subjects that have had their one reminder or further step, such as `no-change` or `late-work`."""
     passed: Passed | None = None
     left: str = ""
-    """What its answers have marked as not done."""
+    """What the answers have admitted to be not done, and have not withdrawn."""
     is_finishing: bool = False
-    """Whether the current turn is the request to do that."""
+    """Whether the prompt of the current turn shows that, so that its answer can withdraw it."""
     first_answer: str | None = None
     """The answer before a reminder, which stands unless the model then changes something."""
     processes: list[str] | None = None
@@ -136,26 +224,31 @@ class Attempt(AttemptView, kw_only=True):
     """The number of follow-ups that the task had when the attempt began."""
 
 
-class Result(msgspec.Struct, kw_only=True):
-    """The part of a task that a settlement replaces. `schema.runs.RunTask` describes the fields that it shares."""
+class Task(msgspec.Struct, kw_only=True):
+    """A task. `schema.runs.RunTask` describes the fields that it shares.
 
+    Those that are numbered beyond `MAX_TASKS` are the run's own: verifications, which may become repairs, and
+    settlements. No list shows them.
+    """
+
+    n: int
+    key: str
+    title: str
+    text: str
     state: str = "queued"
     reason: str = ""
-    start: str = ""
-    """The commit that a follow-up continues from."""
-    merge: str = ""
-    """The merge of other tasks that it builds on."""
-    contains: dict[int, str] = {}
-    """The commits of all other tasks whose work it has."""
-    unresolved: str = ""
-    """The last merge as its agent found it, with any conflict markers."""
-    resolved: list[str] = []
-    """The files that had a conflict in any of its merges."""
-    is_join: bool = False
-    """Whether that merge was one of its predecessors, and so is not its own work."""
+
     commit: str = ""
     origin: str = ""
     """What `commit` is compared with."""
+    patches: list[Patch] = []
+    """One for each request that it has answered."""
+    forms: list[Form] = []
+    """Its settlements, oldest first."""
+    place: int = 0
+    """Orders the tasks that come after the plan's own."""
+    basis: str = ""
+    """That of the footing of `commit`."""
     changes: Changes = msgspec.field(default_factory=Changes)
     files: list[str] = []
     tests_changed: list[str] = []
@@ -163,33 +256,26 @@ class Result(msgspec.Struct, kw_only=True):
     large_files: dict[str, int] = {}
     answer: str | None = None
     left: str = ""
-    """What its agent has marked as not done."""
+    """What its agents have admitted to be not done."""
     output: str = ""
     combined: str | None = None
     is_settled: bool = False
+    resolved: list[str] = []
+    resolution: Span | None = None
+    """What an agent has last changed in a merge of it."""
 
-
-class Earlier(Result, kw_only=True):
-    """A task's result before other tasks were merged into it."""
-
-    follow_up_count: int = 0
-
-
-class Task(Result, kw_only=True):
-    """A task. `schema.runs.RunTask` describes the fields that it shares."""
-
-    n: int
-    key: str
-    title: str
-    text: str
+    start: str = ""
+    """The commit that a follow-up continues from."""
+    footing: Footing = msgspec.field(default_factory=Footing)
+    fallback: str = ""
+    """The state to which it returns if its follow-up fails."""
     after: list[int] = []
     blocked_by: list[int] = []
     continues: int = 0
     """The step whose follow-up it is. The file does not have such a task."""
-    restores: bool = False
-    """Whether that step was known to be undone when this follow-up was asked for."""
-    sent: str = ""
-    """The operator's commit, if it is an *update*: a task that is finished from the start, and is combined last."""
+    answers_for: list[str] = []
+    """The keys of that step's open decisions that its prompt has shown."""
+    is_update: bool = False
     is_left_failing: bool = False
     """Whether it is `check-failed` by its agent's decision, so that a successor can start."""
     is_cancelled: bool = False
@@ -217,15 +303,14 @@ class Task(Result, kw_only=True):
     """The reason for which it had failed before a follow-up, and still fails unless that changes something."""
     earlier_problem: str = ""
     """Tells the model what was wrong before a follow-up or a settlement."""
-    needs_merge: str = ""
-    """Why it was left out, until the merge for its follow-up has been made."""
-    is_settling: bool = False
+    needs_merge: bool = False
+    """Whether its follow-up starts from its work merged with that of all other tasks."""
     settled_for: list[str] = []
-    """The values of `combined` for which it has had a settlement."""
+    """The values of `combined` for which a settlement has failed."""
+    settlements: int = 0
+    """How many have succeeded since the operator's last command."""
     settlement: str = ""
     """The answer of the last one."""
-    earlier: list[Earlier] = []
-    """Oldest first."""
     conflicts: list[str] = []
     conflicts_with: list[int] = []
     kept: dict[str, str] = {}
@@ -234,22 +319,24 @@ class Task(Result, kw_only=True):
     questions: list[str] = []
     changed_settings: list[str] = []
     needs_person: str = ""
-    undone_by: int = 0
     accepted: list[str] = []
-    """Keys of `model.decisions`."""
-    taken_over: list[str] = []
-    """The kinds of its matters that a later task, which is its follow-up, now answers for."""
+    """Keys of `model.judge`."""
+    accepted_edits: list[Edit] = []
+    waived: str = ""
+    """The form in which an earlier release has finished it without a verdict."""
     usage: Usage | None = None
-    verifier: int = 0
-    """The number of its verification."""
-    verified: str | None = None
-    """Its verification's verdict, which `decisions.shown_verdict` hides after a follow-up."""
-    is_gap_closed: bool = False
-    """Whether the combined work passes the tests of its `gap` since a follow-up."""
-    gets_tests_of: int = 0
-    """The verification whose failing tests its follow-up starts with."""
+
+    settles: list[int] = []
+    """Its tasks, if it is a *settlement*, until that has been concluded."""
+    settles_for: str = ""
+    """Why they were left out."""
+    without: list[int] = []
+    """The other tasks that break the check."""
+
     verifies: list[int] = []
-    """Its tasks, if it is a *verification* (`model.verification`). Those are numbered beyond `MAX_TASKS`."""
+    """Its tasks, if it is a *verification* (`model.verification`)."""
+    subjects: dict[int, str] = {}
+    """The form in which it has got each of them."""
     is_verifying: bool = False
     """Whether the verifier's part has yet to be concluded."""
     verified_commit: str = ""
@@ -264,33 +351,17 @@ class Task(Result, kw_only=True):
     costs: dict[str, int] = {}
     """The profiles that may do it, of which the lowest is preferred. Empty means all that do not only verify."""
 
-    def __post_init__(self) -> None:
-        if self.answer and self.history and not any(each.answers for each in self.history):  # as stored by 0.5.0
-            self.attempt.answers = [self.answer]
-            self.attempt.follow_up_count = max(0, len(self.follow_ups) - (self.state in UNSTARTED))
-
     @property
     def attempt(self) -> Attempt:
         return self.history[-1]
 
-    def measured_from(self, base: str) -> str:
-        """Return the `origin` of the current attempt's work."""
-        return self.unresolved if self.is_join else self.merge or base
+    @property
+    def is_listed(self) -> bool:
+        return self.n <= MAX_TASKS and not (self.is_update and self.dropped_by == "file")
 
     def keep(self, label: str, commit: str) -> None:
         if commit and commit not in self.kept.values():
             self.kept[f"{label}-{commit[:8]}"] = commit
-
-    def result(self) -> Earlier:
-        return msgspec.convert(msgspec.to_builtins(self) | {"follow_up_count": len(self.follow_ups)}, Earlier)
-
-    def restore(self, label: str) -> None:
-        """Return to the last earlier result, and keep the present commit under `label`."""
-        earlier = self.earlier.pop()
-        self.keep(label, self.commit)
-        self.kept = {name: commit for name, commit in self.kept.items() if commit != earlier.commit}
-        for name in Result.__struct_fields__:
-            setattr(self, name, getattr(earlier, name))
 
     def redact(self) -> None:
         """Remove all that the operator, the agents and the checks have written."""
@@ -305,13 +376,16 @@ class Task(Result, kw_only=True):
         self.denied = [ERASED_TEXT] * len(self.denied)
         self.questions = [ERASED_TEXT] * len(self.questions)
         self.claims = [Claim(each.n, each.gap and ERASED_TEXT, each.test, each.is_shown) for each in self.claims]
-        for result in (self, *self.earlier):
-            result.answer = result.answer and ERASED_TEXT
-            result.left = result.left and ERASED_TEXT
-            result.output = ""
-            result.findings.lines = ""
+        self.answer = self.answer and ERASED_TEXT
+        self.left = self.left and ERASED_TEXT
+        self.output = ""
+        self.findings.lines = ""
+        for form in self.forms:
+            form.left = form.left and ERASED_TEXT
         for attempt in self.history:
             attempt.findings.lines = ""
+            if attempt.settling:
+                attempt.settling.answer = ""
             attempt.first_answer = None
             attempt.passed = None
             attempt.left = attempt.left and ERASED_TEXT
@@ -331,6 +405,11 @@ class Run(msgspec.Struct, kw_only=True):
     project: str
     project_name: str
     base: str
+    branch: str = ""
+    heads: list[str] = []
+    """The user's commit of each update."""
+    rewrites: int = 0
+    """The number of updates that have lacked the commit before them."""
     operator_host: str
     options: RunOptions
     agents: list[RunAgent]
@@ -359,8 +438,6 @@ class Run(msgspec.Struct, kw_only=True):
     closed: list[int] = []
     closed_revision: int = -1
     """The last two are from the last `run.merged`."""
-    updates: list[int] = []
-    """The numbers of the tasks that are updates."""
     state: str = "starting"
     reason: str = ""
     detail: str = ""
@@ -371,8 +448,6 @@ class Run(msgspec.Struct, kw_only=True):
     combined: Combined = msgspec.field(default_factory=Combined)
     combined_revision: int = -1
     combined_output: str = ""
-    undecided: dict[int, str] | None = None
-    """The open decisions about `combined`. None before the first combining, and if 0.6.0 did that."""
     shell: str = "/bin/sh"
     has_pipefail: bool = False
     check_can_fail: bool | None = None
@@ -394,6 +469,11 @@ class Run(msgspec.Struct, kw_only=True):
     """The last three are as in `EarlierWork`."""
     is_stopped: bool = False
     """Whether the operator's last command was a stop, after which no settlement starts."""
+
+    @property
+    def head(self) -> str:
+        """The user's commit on which the series stands."""
+        return self.heads[-1] if self.heads else self.base
 
     @property
     def is_over(self) -> bool:

@@ -5,14 +5,14 @@
 
 Before `queued`, a task may be `waiting` or `blocked`, which `model.graph` decides. Any step can lead to `end`, which
 alone frees the agent and gives the task its next state. Work that appears after the answer leads from `end` back to
-`snapshot`, once.
+`snapshot`, once. A turn that settles a conflict leads from `snapshot` back to `prepare`, in the same conversation.
 """
 
 from collections.abc import Collection
 from typing import NamedTuple
 
 from fleettrio._util.answers import shorten
-from fleettrio.runs.model.excerpts import NEEDS_PERSON, NOT_DONE, marked
+from fleettrio.runs.model.excerpts import NEEDS_PERSON, admission_in, marked
 from fleettrio.runs.model.prompts import (
     CONTINUE,
     MISSED_CHANGE,
@@ -81,6 +81,7 @@ _OUTCOMES = {
     "weakened-tests": _Rule("failed", has_result=True, is_repairable=True),
     "unfinished": _Rule("failed", has_result=True),
     "verified": _Rule("verified"),
+    "settled": _Rule("settled", despite=("disk-full",)),
     "setup-error": _Rule("failed", is_repairable=True, is_retried=True),
     "unclean": _Rule("failed", is_repairable=True),
     "worker-failed": _Rule("failed", is_retried=True, despite=("reboot",)),
@@ -105,8 +106,16 @@ def has_result(attempt: Attempt) -> bool:
     return _rule(attempt.outcome).has_result
 
 
-def replaces_result(attempt: Attempt) -> bool:
-    return has_result(attempt) or _rule(attempt.outcome).is_empty
+def replaces_result(task: Task) -> bool:
+    """Return whether the attempt that is ending gives the task a new result. A failure never costs passed work."""
+    rule = _rule(task.attempt.outcome)
+    if task.settles:
+        return False
+    if not task.fallback:
+        return rule.has_result or rule.is_empty
+
+    has_undone_failure = rule.is_empty and bool(task.earlier_failure)
+    return rule.state in _WHOLE and not has_undone_failure
 
 
 def reason_of(step: Step) -> str:
@@ -119,7 +128,9 @@ def enter(task: Task, step: Step) -> None:
 
 
 def begin(task: Task, attempt: Attempt) -> None:
-    attempt.is_settlement = task.is_settling
+    attempt.is_settlement = bool(task.settles)
+    attempt.left = task.left
+    attempt.is_finishing = True  # the first prompt shows that
     attempt.follow_up_count = len(task.follow_ups)
     task.history.append(attempt)
     task.answer = None
@@ -141,16 +152,64 @@ def unanswered(attempt: Attempt, failure: str, boot: str) -> str:
 
 
 def heard(task: Task, answer: str, *, is_incomplete: bool = False) -> None:
-    """Record a turn's answer, and its marks. Only the answer to the request to finish clears an earlier mark."""
+    """Record a turn's answer, and its marks. Only an answer whose prompt has shown an admission can withdraw it."""
     attempt = task.attempt
-    if not (task.is_settling and task.left):  # a settlement would only repeat the task's mark
-        left = marked(answer, NOT_DONE) or (_UNREPORTED if is_incomplete else "")
-        attempt.left = shorten(left, _MAX_MARK) or ("" if attempt.is_finishing else attempt.left)
+    enter(task, "snapshot")
+    if attempt.settling:
+        attempt.settling.answer = shorten(f"{attempt.settling.answer}\n{answer}".strip(), MAX_TEXT)
+        return
+
+    standing = "" if attempt.is_finishing else attempt.left
+    admitted = admission_in(answer) or (_UNREPORTED if is_incomplete else "")
+    attempt.left = all_admissions(standing, admitted)
     attempt.is_finishing = False
     task.needs_person = shorten(marked(answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
     task.answer = shorten(answer, MAX_TEXT)
     attempt.answers.append(task.answer)
-    enter(task, "snapshot")
+
+
+def all_admissions(*texts: str) -> str:
+    """Join admissions, with each line once."""
+    lines = dict.fromkeys(line for text in texts for line in text.split("\n") if line)
+    return shorten("\n".join(lines), _MAX_MARK)
+
+
+def resolved(task: Task, commit: str, unclean: str, lost_work: str, wrong_lines: str) -> bool:
+    """Take the step that follows the snapshot of a settlement, or return True if that snapshot can stand.
+
+    `wrong_lines` are the user's own, about which the user can decide. A loss of any other work is a failure.
+    """
+    task.attempt.commit = commit
+    if unclean:
+        _continue_or_end(task, "unclean", unclean)
+        return False
+
+    lost = "\n".join(filter(None, (lost_work, wrong_lines)))
+    if lost and _remind(task, "lost-work", lost_prompt(lost)):
+        return False
+    if lost_work:
+        _end_for_loss(task, lost_work)
+        return False
+    return True
+
+
+def await_files(task: Task) -> None:
+    """Keep the conversation after a settlement, for whatever the next preparation finds to do."""
+    attempt = task.attempt
+    assert attempt.settling is not None
+    attempt.settled.append(attempt.settling.n)
+    attempt.settling = None
+    attempt.held_boot, attempt.boot = attempt.boot, ""
+    attempt.commit = ""
+    attempt.problems = []
+    attempt.noticed = []
+    attempt.continuations = 0
+    attempt.first_answer = None
+    enter(task, "prepare")
+
+
+def _end_for_loss(task: Task, lost: str) -> None:
+    end(task, "unclean", shorten(f"It has lost this work:\n{lost}", _MAX_MARK))
 
 
 def answered(
@@ -172,7 +231,7 @@ def answered(
         _continue_or_end(task, "unclean", unclean)
     elif lost:
         if not _remind(task, "lost-work", lost_prompt(lost)):
-            end(task, "unclean", shorten(f"Its merge has lost this work:\n{lost}", _MAX_MARK))
+            _end_for_loss(task, lost)
     elif attempt.left and _remind(task, "unfinished", finish_prompt(attempt.left)):
         attempt.first_answer = None
         attempt.is_finishing = True
@@ -220,7 +279,7 @@ def checked(task: Task, findings: Findings) -> None:
         end(task, "no-change", "")
     elif findings.stale and _remind(task, "stale-files", stale_prompt(findings.stale)):
         pass
-    elif findings.misses_change and not task.is_settling and _remind(task, "tests-miss-change", MISSED_CHANGE):
+    elif findings.misses_change and _remind(task, "tests-miss-change", MISSED_CHANGE):
         attempt.passed = Passed(findings, task.answer, task.output, len(attempt.answers))
     else:
         conclude(task, findings.outcome)
@@ -308,8 +367,7 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool, t
     if rule.is_bounded and not (attempt.outcome == "agent-start" and has_other_profile):
         task.excused += 1
         rule = _Rule("failed") if task.excused > MAX_EXCUSED else rule
-    if replaces_result(attempt):
-        task.left = attempt.left or (task.left if task.is_settling else "")
+    task.left = _left_after(task)
     if rule.is_empty and task.earlier_failure:
         rule = _Rule("failed", reason=task.earlier_failure)
     attempt.ended_at = now
@@ -318,10 +376,10 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool, t
     attempt.is_counted = rule.state != "queued"
     task.state = rule.state
     if attempt.is_counted:
-        has_failed = rule.state in ("failed", "check-failed") and not (task.is_left_failing or task.is_settling)
+        has_failed = rule.state in ("failed", "check-failed") and not (task.is_left_failing or task.settles)
         task.last_failure = failure_of(task) if has_failed else ""
     others = {*team} - {*task.failures, attempt.profile}
-    may_go_on = len(task.failures) + 1 < max_attempts and not task.is_settling
+    may_go_on = len(task.failures) + 1 < max_attempts and not task.settles
     attempt.is_taken_over = may_go_on and _has_failed_check(attempt) and bool(others) and not task.verifies
     if rule.is_retried or attempt.is_taken_over:
         task.failures.append(attempt.profile)
@@ -339,6 +397,17 @@ def close(task: Task, max_attempts: int, now: int, *, has_other_profile: bool, t
         same = (attempt.agent, attempt.outcome)
         earlier = (each for each in task.history[:-1] if each.answers or (each.agent, each.outcome) != same)
         task.history = [*earlier, attempt]
+
+
+def _left_after(task: Task) -> str:
+    """Return a task's admissions at the end of an attempt. They are withdrawn only together with a new result."""
+    attempt = task.attempt
+    if not replaces_result(task):
+        return all_admissions(task.left, attempt.left)
+
+    if _rule(attempt.outcome).is_empty:  # then all of it is left to a person
+        return all_admissions(attempt.left, *(marked(answer, NEEDS_PERSON) for answer in attempt.answers))
+    return attempt.left
 
 
 def _has_failed_check(attempt: Attempt) -> bool:

@@ -67,10 +67,5 @@ def describe_gaps(gaps: Sequence[Claim]) -> str:
     )
 
 
-def repaired_prompt(gaps: Sequence[Claim], patch: str) -> str:
-    lines = "\n".join(claim.gap for claim in gaps)
-    return f"A verifier has found gaps:\n{lines}\nThis repair closes them, and is merged with your work later:\n{patch}"
-
-
 def _form(numbers: Collection[int]) -> str:
     return _FORM.format(numbers=", ".join(map(str, numbers)))

@@ -15,23 +15,26 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.confinement import settings_digests
 from fleettrio.runs.audit.new_tests import split_off_tests
-from fleettrio.runs.git.comparison import Comparison, changed_files, compare
+from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.git.snapshots import Snapshot
 from fleettrio.runs.git.worktree_files import written_since
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
 from fleettrio.runs.host.views import bounded
-from fleettrio.runs.model import follow_ups, states
-from fleettrio.runs.model.prompts import Briefing, first_prompt
-from fleettrio.runs.model.records import Attempt, Findings, RunError, Step, Task, now_ms
+from fleettrio.runs.model import states
+from fleettrio.runs.model.patches import Span
+from fleettrio.runs.model.prompts import Briefing, first_prompt, settlement_prompt
+from fleettrio.runs.model.records import Attempt, Findings, Run, RunError, Settling, Step, Task, now_ms
 from fleettrio.runs.model.rights import is_confined, permit_of, reserved_window
 from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
-from fleettrio.runs.runner.evidence import reproduce
+from fleettrio.runs.runner.checking import audit, check_attempt, examine_in
+from fleettrio.runs.runner.gap_tests import reproduce
 from fleettrio.runs.runner.journals import collect, journal_of
-from fleettrio.runs.runner.judging import audit, examine_in, judge
-from fleettrio.runs.runner.lost_work import lost_in_merge
+from fleettrio.runs.runner.lost_work import lost_in_repair, lost_in_settlement
+from fleettrio.runs.runner.results import replace_result
+from fleettrio.runs.runner.settling import store_form
 from fleettrio.runs.runner.starts import Start, find_start
 from fleettrio.runs.runner.turns import Turn
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
@@ -104,7 +107,7 @@ class Slot:
             detail = f"its checkout is set aside on the host, in {folder}; {detail}"
         with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:
             states.end(stored, "cancelled" if stored.is_cancelled else "runner-error", shorten(detail, _MAX_DETAIL))
-            if stored.attempt.commit not in (run.base, stored.merge, stored.commit):
+            if stored.attempt.commit not in (run.base, stored.footing.origin, stored.commit):
                 stored.keep("answered", stored.attempt.commit)
             states.close(stored, run.options.attempts, now_ms(), has_other_profile=False)
             run.revision += 1
@@ -152,8 +155,6 @@ class Slot:
             if task := next(untried, None) or next(suitable(), None):
                 availability.report(self.name)
                 self._lacked_space = False
-                if task.start and not task.is_settling:  # what it contains may have changed while it waited
-                    follow_ups.forget_unwanted_start(task, self._store.graph())
                 states.begin(task, Attempt(agent=self.name, profile=self.profile, started_at=now_ms()))
                 self._store.put(task)
         return task
@@ -190,38 +191,73 @@ class Slot:
         return Watch(is_cancelled, report)
 
     def _prepare(self, task: Task) -> None:
-        self.agent.end()
+        """Give the agent its files and its prompt. After a settlement, the same conversation gets the next."""
+        attempt = task.attempt
+        has_agent = attempt.held_boot == boot_id()
+        if not has_agent:
+            self.agent.end()
+        elif attempt.processes is not None:
+            self.agent.end_leftovers(attempt.processes)
+
         run = self._store.run()
         if is_confined(run, self.profile):  # so that the run stalls, and the task keeps its attempts
             require_boundary()
-        start = find_start(self._store, self._repository, task)
+
+        start = find_start(self._store, self._repository, task, self.worktree.checkout.mask)
+        if not start:
+            return self._conclude(task.n, "settled")
+
         is_base = start.commit == run.base
         has_setup = bool(run.options.setup) and not (run.base_lacks_setup and is_base)
-        verdict = self._set_up(task, start, has_setup=has_setup, warm=run.extra.warm)
+        verdict = self._set_up(task, start, has_setup=has_setup, warm=run.extra.warm or has_agent)
         if not (verdict.is_pass or verdict.was_stopped):
             verdict = self._set_up(task, start, has_setup=has_setup, warm=False)
         if task.is_cancelled:
             return None
-        may_be_broken = task.start or start.merges or (start.is_unproven and not is_base)  # the agent can repair those
+
+        may_be_broken = task.start or start.merge or (start.is_unproven and not is_base)  # the agent can repair those
         if not (verdict.is_pass or (may_be_broken and verdict.outcome == "setup-error")):
             return self._conclude(task.n, verdict.outcome, output=verdict.output)
-        unresolved, briefing = start.merge_in(self.worktree.checkout)
-        if obstacle := self._try_start():
+
+        merge = self.worktree.checkout.merge_in_progress() if start.merge else None
+        if not has_agent and (obstacle := self._try_start()):
             return self._conclude(task.n, obstacle.reason, obstacle.detail)
+
         self.worktree.checkout.prepared()  # a client's start can change files too
-        processes = self.agent.processes()
+        processes = attempt.processes if has_agent else self.agent.processes()
         with self._store.editing(task.n) as stored:
-            start.apply(stored, run.base, unresolved, briefing.conflicts or ())
-            prompt = first_prompt(stored, run, briefing)
+            prompt = self._apply(start, merge, stored, run)
+            if not has_agent:
+                stored.attempt.journal_read = 0
+                stored.attempt.settings = settings_digests(self.profile, os.environ)
             stored.attempt.boot = boot_id()
+            stored.attempt.held_boot = ""
             stored.attempt.processes = processes
-            stored.attempt.settings = settings_digests(self.profile, os.environ)
             stored.attempt.free_bytes = free_bytes(self._store.folder)
             stored.attempt.opening = "" if self._remembers else prompt
             return states.tell(stored, prompt)
 
+    def _apply(self, start: Start, merge: tuple[str, list[str]] | None, task: Task, run: Run) -> str:
+        """Record a start in its task, and return the prompt. `merge` has the files with their markers, if any."""
+        given, conflicts = merge or ("", [])
+        attempt = task.attempt
+        if settling := start.settling:
+            settling.given = given
+            settling.conflicts = conflicts
+            attempt.settling = settling
+            if task.settles and settling.n not in task.settles:
+                task.settles.append(settling.n)
+            return settlement_prompt(task, self._store.task(settling.n), settling, run, start.briefing)
+
+        task.footing = start.footing
+        task.footing.unresolved = given or task.footing.unresolved
+        task.resolved = bounded(sorted({*task.resolved, *conflicts}))
+        attempt.is_unproven = start.is_unproven
+        attempt.may_leave_failing = start.briefing.has_successors and not task.fallback
+        return first_prompt(task, run, start.briefing._replace(conflicts=conflicts if merge else None))
+
     def _set_up(self, task: Task, start: Start, *, has_setup: bool, warm: bool) -> Verdict:
-        self.worktree.reset(start.commit, " ".join(start.merges), warm=warm, has_commands=has_setup)
+        self.worktree.reset(start.commit, start.merge, warm=warm, has_commands=has_setup)
         return self.worktree.set_up(self._watch(task)) if has_setup else Verdict("passed")
 
     def _try_start(self) -> Obstacle | None:
@@ -278,10 +314,14 @@ class Slot:
     def _snapshot(self, task: Task) -> None:
         self._store.spare_reserve()
         snapshot = self.worktree.checkout.snapshot(task.title)
-        origin = task.measured_from(self._run.base)
+        if task.attempt.settling:
+            self._take_settlement(task, task.attempt.settling, snapshot)
+            return
+
         git = self._repository.objects.git
-        has_changes = task.is_join or bool(changed_files(git, origin, snapshot.commit))
-        lost = "" if snapshot.unclean else lost_in_merge(self._store, git, task, snapshot.commit)
+        has_changes = bool(changed_files(git, task.footing.origin, snapshot.commit))
+        may_have_lost = task.repairs and not snapshot.unclean
+        lost = lost_in_repair(git, self._store.graph(), task, snapshot.commit) if may_have_lost else ""
         with self._store.editing(task.n) as stored:
             for label, commit in snapshot.side.items():  # a repair may delete it
                 stored.keep(label, commit)
@@ -294,6 +334,29 @@ class Slot:
                 has_check=bool(self._run.options.check),
                 remembers=self._remembers,
             )
+
+    def _take_settlement(self, task: Task, settling: Settling, snapshot: Snapshot) -> None:
+        losses = ("", "")
+        if not snapshot.unclean:
+            git = self._repository.objects.git
+            losses = lost_in_settlement(git, self._store.run(), self._store.graph(), settling, snapshot.commit)
+        lost_work, wrong_lines = (text and self.worktree.checkout.mask(text) for text in losses)
+
+        with self._store.transaction():
+            with self._store.editing(task.n) as stored:
+                for label, commit in snapshot.side.items():
+                    stored.keep(label, commit)
+                if not states.resolved(stored, snapshot.commit, snapshot.unclean, lost_work, wrong_lines):
+                    return
+                if settling.reason == "breaks-check":
+                    states.enter(stored, "check")
+                    return
+
+                states.await_files(stored)
+                if not stored.settles:
+                    stored.resolved = bounded(sorted({*stored.resolved, *settling.conflicts}))
+                    stored.resolution = Span(settling.given, snapshot.commit)
+            store_form(self._store, self._repository, settling, snapshot.commit)
 
     def _take_report(self, task: Task) -> None:
         self._store.spare_reserve()
@@ -319,7 +382,8 @@ class Slot:
         if findings.commit != attempt.commit:  # or else the last turn has changed nothing
             if attempt.processes is not None and attempt.has_agent:
                 self.agent.end_leftovers(attempt.processes)
-            findings, output = judge(self._store, self._repository.objects, self.checker, task, self._watch(task))
+            objects = self._repository.objects
+            findings, output = check_attempt(self._store.run(), objects, self.checker, task, self._watch(task))
         if not task.is_cancelled:
             with self._store.editing(task.n) as stored:
                 stored.output = output
@@ -338,7 +402,7 @@ class Slot:
 
     def _end_agent(self, task: Task) -> None:
         self.agent.end()
-        if task.attempt.boot:
+        if task.attempt.boot or task.attempt.held_boot:
             collect(self._store, task, self.worktree.checkout.mask)
         self._journal.unlink(missing_ok=True)
 
@@ -358,10 +422,11 @@ class Slot:
     def _close(self, task: Task, work: dict[str, str], availability: Availability) -> None:
         """Store the attempt's result, and its other commits by label."""
         attempt = task.attempt
-        origin = task.measured_from(self._run.base)
-        commit = attempt.commit if states.has_result(attempt) else origin
+        origin = task.footing.origin
+        has_result = states.has_result(attempt) and states.replaces_result(task)
+        commit = attempt.commit if has_result else origin
         comparison = compare(self._repository.objects.git, origin, commit)
-        findings = self._findings_of(task, commit)
+        findings = self._findings_of(task) if has_result else Findings()
         attempt.findings = Findings()
         attempt.processes = None
         changed = dict(attempt.settings.items() - settings_digests(self.profile, os.environ).items())
@@ -369,10 +434,15 @@ class Slot:
             stored.history[-1] = attempt
             stored.answer, stored.output = task.answer, task.output
             stored.changed_settings = sorted({*stored.changed_settings, *changed})
-            if states.replaces_result(attempt):
-                _replace_result(stored, task, origin, comparison, findings)
+            if states.replaces_result(stored):
+                replace_result(stored, comparison, findings, run.revision + 1)
+            elif attempt.settling and attempt.outcome == "passed":
+                store_form(self._store, self._repository, attempt.settling, attempt.commit)
+                attempt.settled.append(attempt.settling.n)
+                attempt.settling = None
+                work = {label: other for label, other in work.items() if other != attempt.commit}
             for label, other in work.items():
-                if other not in (run.base, stored.merge, stored.start, stored.commit):
+                if other not in (run.base, origin, stored.start, stored.commit):
                     stored.keep(label, other)
             has_other = availability.has_other(self.profile)
             states.close(stored, run.options.attempts, now_ms(), has_other_profile=has_other, team=availability.team)
@@ -383,11 +453,11 @@ class Slot:
             availability.ended(self.profile, outcome, has_failed=has_failed)
         availability.report(self.name)
 
-    def _findings_of(self, task: Task, commit: str) -> Findings:
+    def _findings_of(self, task: Task) -> Findings:
         """Return the findings about the attempt's result, and audit it now if no check has."""
-        if task.attempt.findings.commit == commit:
+        if task.attempt.findings.commit == task.attempt.commit:
             return task.attempt.findings
-        return audit(self._store, self._repository.objects, task)[0] if states.has_result(task.attempt) else Findings()
+        return audit(self._store.run(), self._repository.objects, task)[0]
 
     def _has_late_work(self, task: Task, snapshot: Snapshot | None = None) -> bool:
         """Return whether the files are no longer those of the answer, and can still become part of the result."""
@@ -400,18 +470,3 @@ class Slot:
     def _take_late_work(self, task: Task, *, has_agent: bool) -> None:
         with self._store.editing(task.n) as stored:
             states.take_late_work(stored, has_agent=has_agent)
-
-
-def _replace_result(stored: Task, task: Task, origin: str, comparison: Comparison, findings: Findings) -> None:
-    """Give `stored` the result of the current attempt of `task`, or none."""
-    has_result = states.has_result(task.attempt)
-    if not has_result or task.commit != task.start:
-        stored.keep("replaced", task.commit)
-    stored.commit = task.attempt.commit if has_result else ""
-    stored.origin = origin
-    stored.contains = task.contains if has_result else {}
-    stored.changes = comparison.changes
-    stored.files = bounded(comparison.files)
-    stored.large_files = comparison.large
-    stored.findings = findings
-    stored.tests_changed = bounded(sorted({*findings.tests, *findings.check}))

@@ -18,7 +18,7 @@ class Checks:
         self, store: RunStore, repository: Repository, workspace: Workspace, run: Run, *, is_last: bool
     ) -> None:
         self._store = store
-        self._git = repository.objects.git
+        self._tree = repository.tree_of
         self._workspace = workspace
         self._run = run
         self._is_last = is_last
@@ -53,7 +53,7 @@ class Checks:
         self._store.forget_verdicts()
 
     def _stored(self, commit: str) -> Verdict | None:
-        if not self._uses_stored or commit in self._fresh or commit == self._run.base:  # the base tests the machine
+        if not self._uses_stored or commit in self._fresh or commit == self._run.head:  # that one tests the machine
             return None
         stored = self._store.verdict(self._tree(commit))
         return Verdict(*stored) if stored else None
@@ -75,9 +75,6 @@ class Checks:
         with self._store.transaction():
             if self._is_last and not self._is_outdated():
                 self._store.put_verdict(self._tree(commit), verdict.outcome, "" if verdict.is_pass else verdict.output)
-
-    def _tree(self, commit: str) -> str:
-        return self._git("rev-parse", f"{commit}^{{tree}}")
 
     def _is_outdated(self) -> bool:
         return self._store.run().revision != self._run.revision

@@ -1,66 +1,123 @@
-"""Find the work that a merge by an agent, or any later task, has removed."""
+"""Find the work that a settlement, a repair or any later task has removed."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Iterator
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.usertext import escaped
+from fleettrio.runs.audit.line_changes import WrongLine, delta_of, paths_of, returned_lines, whole_blobs
 from fleettrio.runs.audit.remains import prefetch, remains
 from fleettrio.runs.audit.resolution import discarded
 from fleettrio.runs.audit.trees import Blobs, blobs_of
 from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.comparison import changed_files
-from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import is_cut
-from fleettrio.runs.model.records import Result, Task
+from fleettrio.runs.model.graph import Graph, Node
+from fleettrio.runs.model.patches import Patch, Span
+from fleettrio.runs.model.records import Run, Settling, Task
+from fleettrio.runs.runner.series import Link, Series
+from fleettrio.runs.runner.users_lines import UsersLines
 
 _MAX_LOSS = 500
+_MAX_LINES = 40
 
 
-def lost_in_merge(store: RunStore, git: Git, task: Task, commit: str) -> str:
-    """Describe what a settlement, a repair, or a step that joins its predecessors has lost in `commit`.
+def lost_in_settlement(git: Git, run: Run, graph: Graph, settling: Settling, commit: str) -> tuple[str, str]:
+    """Describe the work of tasks that a settlement has lost in `commit`, and then its wrong lines of the user's."""
+    node = graph[settling.n]
+    result = Span(settling.origin, commit)
+    with whole_blobs(git) as blobs:
+        users = UsersLines(blobs, run, graph).wrong_in(node, result)
 
-    The operator's own follow-up may choose a side.
-    """
-    is_of_run = task.is_settling or task.repairs
-    if not is_of_run and (len(task.after) < 2 or task.follow_ups):
-        return ""
-    numbers = [*task.contains] if is_of_run else store.graph().furthest(task.after)
-    numbers = [n for n in numbers if task.is_settling or n not in task.repairs]  # a repair may replace a stub
-    start = task.unresolved or task.start or task.merge
-    if not start or (len(numbers) < 2 and not is_of_run):
-        return ""
-    changed = set(changed_files(git, start, commit))
-    sides: list[tuple[str, Result]] = [(each.title, each) for each in map(store.task, numbers)]
-    if task.is_settling:
-        sides.append((task.title, task.earlier[-1]))
-    sides = [(title, side) for title, side in sides if _may_be_gone(side, changed)]
+        # A conflict shows the lines that the other side has removed, such as a dropped task's, like the task's own.
+        paths = paths_of(git, [result, settling.taken])
+        theirs = delta_of(blobs, [Span(settling.taken.start, settling.origin)], paths)
+        returned = returned_lines(theirs, delta_of(blobs, [settling.taken]), delta_of(blobs, [result]))
+
     with blobs_of(git) as blobs:
-        prefetch(blobs, [(side.origin, side.commit) for _, side in sides if not is_cut(side.files)], commit)
-        losses = [
-            f"All changes of the task {title!r}."
-            for title, side in sides
-            if not _remains(blobs, side, commit) and _remains(blobs, side, start)
-        ]
-        if task.unresolved and task.resolved:
-            sides_lost = discarded(blobs, task.unresolved, task.resolved, commit)
-            losses += (f"One side of a conflict in {path}:\n{shorten(text, _MAX_LOSS)}" for path, text in sides_lost)
-    return "\n".join(losses)
+        losses = _lost_tasks(blobs, map(graph.__getitem__, settling.before), settling.given, commit)
+        own = settling.taken.start, settling.taken.end
+        if remains(blobs, *own, settling.given) and not remains(blobs, *own, commit):
+            losses.append(f"All changes of the task {node.title!r}.")
+
+        sides = discarded(blobs, settling.given, settling.conflicts, commit) if settling.conflicts else ()
+        for path, text in sides:
+            if not _is_users(text, users):
+                losses.append(f"One side of a conflict in {path}:\n{shorten(text, _MAX_LOSS)}")
+
+    losses += _described([line for line in returned if line not in users], "other work")
+    return "\n".join(losses), "\n".join(_described(users, "the operator"))
 
 
-def remover_of(git: Git, task: Task, later: Sequence[Task], tip: str) -> int:
-    """Return which of the tasks that are merged `later` than `task` has left none of its changes in `tip`, or 0."""
-    is_unknown = any(is_cut(each.files) or each.earlier or each.sent for each in later)  # a merge moves an origin
-    if not (is_unknown or _may_be_gone(task, {path for each in later for path in each.files})):
-        return 0
+def lost_in_repair(git: Git, graph: Graph, repair: Task, commit: str) -> str:
+    """Describe the work that a repair has removed. It may replace that of its own tasks, such as a stub."""
+    others = (node for node in graph if node.combined == "yes" and node.n not in repair.repairs)
     with blobs_of(git) as blobs:
-        if _remains(blobs, task, tip):
-            return 0
-        return next((each.n for each in later if not _remains(blobs, task, each.commit)), later[-1].n)
+        return "\n".join(_lost_tasks(blobs, others, repair.footing.origin, commit))
 
 
-def _may_be_gone(result: Result, changed: Collection[str]) -> bool:
+def undone_tasks(git: Git, run: Run, graph: Graph, series: Series) -> dict[int, int]:
+    """Return the tasks of which the tip lacks a patch, each with the task that has removed it. The user is 0."""
+    links = series.links
+    changed = [paths_of(git, [link.span]) for link in links]
+    last_change = {path: at for at, paths in enumerate(changed) for path in paths}
+    undone = {}
+    with blobs_of(git) as blobs:
+        for at, link in enumerate(links):
+            node = link.node
+            if node.is_own:  # the tests of its gaps tell whether a repair is still there
+                continue
+            if any(patch.fate == "reverted" for patch in node.patches):
+                undone[node.n] = 0
+                continue
+
+            has_untouched_file = any(last_change[path] == at for path in changed[at])
+            if has_untouched_file and len(node.patches) == 1:  # spare git the usual case
+                continue
+            is_merged = all(patch.fate for patch in node.patches)
+            had_it, later = (run.head, links) if is_merged else (link.commit, links[at + 1 :])
+            remover = _remover(blobs, node, had_it, later)
+            if remover and not (remover.n in graph.family(node.n) or node.n in remover.repairs):
+                undone[node.n] = remover.n
+    return undone
+
+
+def _remover(blobs: Blobs, node: Node, had_it: str, later: list[Link]) -> Node | None:
+    """Return the first of the later tasks that has left nothing of a patch, unless the last has some of it."""
+
+    def has(patch: Patch, commit: str) -> bool:
+        return remains(blobs, patch.start, patch.end, commit)
+
+    for patch in node.patches if later else ():
+        if not has(patch, later[-1].commit) and has(patch, had_it):
+            return next(link.node for link in later if not has(patch, link.commit))
+    return None
+
+
+def _lost_tasks(blobs: Blobs, nodes: Iterable[Node], before: str, after: str) -> list[str]:
+    changed = set(changed_files(blobs.git, before, after))
+    suspects = [node for node in nodes if _may_be_gone(node, changed)]
+    prefetch(blobs, [(node.origin, node.commit) for node in suspects if not is_cut(node.files)], after)
+    return [
+        f"All changes of the task {node.title!r}."
+        for node in suspects
+        if not remains(blobs, node.origin, node.commit, after) and remains(blobs, node.origin, node.commit, before)
+    ]
+
+
+def _may_be_gone(node: Node, changed: Collection[str]) -> bool:
     """Spare git the usual case, in which one of a task's files is untouched."""
-    return bool(result.files) and (is_cut(result.files) or all(path in changed for path in result.files))
+    return bool(node.files) and (is_cut(node.files) or all(path in changed for path in node.files))
 
 
-def _remains(blobs: Blobs, result: Result, commit: str) -> bool:
-    return remains(blobs, result.origin, result.commit, commit, result.resolved if result.is_join else ())
+def _is_users(side: str, users: list[WrongLine]) -> bool:
+    """Return whether all lines of a discarded side are among the user's wrong lines."""
+    known = {"".join(escaped(line.text.expandtabs(4)).split()) for line in users}
+    lines = ("".join(line.split()) for line in side.removeprefix("(the removal of these lines)\n").split("\n"))
+    return known.issuperset(lines)
+
+
+def _described(lines: list[WrongLine], author: str) -> Iterator[str]:
+    headings = {"-": f"These lines, which {author} has added:", "+": f"The removal of these lines by {author}:"}
+    for sign, heading in headings.items():
+        if shown := [escaped(f"{line.path}: {line.text}") for line in lines if line.sign == sign][:_MAX_LINES]:
+            yield "\n".join((heading, *(shorten(line, _MAX_LOSS) for line in shown)))

@@ -24,12 +24,9 @@ from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.base_check import BaseCheck
 from fleettrio.runs.runner.combining import Combiner
-from fleettrio.runs.runner.concluding import conclude
-from fleettrio.runs.runner.settling import describe_conflicts, queue_settlement, withdraw_left_out
 from fleettrio.runs.runner.trials import try_agents
 from fleettrio.runs.runner.verifying import end_verification, queue_verification
 from fleettrio.runs.runner.workspace import HALTING, Workspace
-from fleettrio.schema.runs import MAX_TASKS
 
 POLL_S = 0.25
 RETRY_S = 5.0
@@ -168,7 +165,7 @@ class Runner:
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
                 if run.combined_revision != run.revision and obstacle.reason != "disk-full":
                     self._combiner.combine(is_last=False)
-                if unfinished[0] > MAX_TASKS:
+                if self._store.task(unfinished[0]).verifies:
                     waited_s += time.monotonic() - agreed_at
                 if waited_s > VERIFIER_WAIT_S:
                     end_verification(self._store, obstacle.reason)
@@ -189,7 +186,7 @@ class Runner:
         run = self._store.run()
         if run.reason not in ("runner-error", "disk-full"):  # a fault that recurs is one stall
             self._store.enter("running", "combining")
-        if run.revision != self._concluded_revision and self._settles_from_draft():
+        if run.revision != self._concluded_revision and self._settles_conflicts():
             return False
         self._clean_up()
         if run.revision != self._concluded_revision:  # a verifier changes no result
@@ -204,25 +201,22 @@ class Runner:
                 run.enter("finished")
         return True
 
-    def _settles_from_draft(self) -> bool:
+    def _settles_conflicts(self) -> bool:
         """Try to queue a settlement while the checkouts remain, since it would have to create them again."""
         with contextlib.suppress(OSError, FleetTrioError):  # as on a full disk, which the clean-up may cure
-            return self._combiner.draft() and queue_settlement(self._store)
+            return self._combiner.settles_conflicts()
         return False
 
     def _combine(self) -> bool:
         """Return False if that must be repeated, as after a settlement."""
         try:
-            self._combiner.combine(is_last=True)
+            is_stored = self._combiner.combine(is_last=True)
         except OSError as error:
             if (obstacle := self._obstacle(error)).reason == "disk-full":
                 self._store.enter("stalled", obstacle.reason, obstacle.detail)
             raise
-        if not (must_continue := queue_settlement(self._store) or withdraw_left_out(self._store)):
-            conclude(self._store, self._repository, self._workspace)
-            describe_conflicts(self._store, self._repository)
         self._workspace.discard()
-        return not must_continue
+        return is_stored
 
     def _clean_up(self) -> None:
         for slot in self._slots:

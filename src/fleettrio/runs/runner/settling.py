@@ -1,75 +1,148 @@
-"""Choose the next task that an agent should merge with the combined work, and describe the conflicts that remain."""
+"""Have an agent fit a task's patch to the work before it, if it conflicts or breaks the check.
 
+The result is another form of the patch, so the task itself never changes. One conversation settles all conflicts, in
+the order of the series, and they share the check of its tip.
+"""
+
+import msgspec
+
+from fleettrio._util.usertext import escaped
+from fleettrio.runs.audit.names import LOCK
+from fleettrio.runs.audit.trees import with_files
 from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.consequences import changing_tasks, shed
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.host.views import bounded
-from fleettrio.runs.model import follow_ups
-from fleettrio.runs.model.graph import Graph, Node
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run
+from fleettrio.runs.host.views import bounded, is_cut
+from fleettrio.runs.model import states
+from fleettrio.runs.model.excerpts import NOT_DONE, marked
+from fleettrio.runs.model.graph import Node
+from fleettrio.runs.model.patches import Form, Span
+from fleettrio.runs.model.records import UNFINISHED, Run, Settling, Task
+from fleettrio.runs.runner.series import Conflict, Piece, Replayer, Series
+from fleettrio.runs.wording.status import task_list
+
+_MAX_SETTLEMENTS = 4
+"""Of one task between two commands. The settlement of an earlier task can make it need another."""
+_MAX_TURNS = 25
+"""Of one conversation, whose context must not overflow."""
 
 
-def may_settle(run: Run, node: Node, reason: str | None) -> bool:
+def may_settle(run: Run, node: Node, reason: str) -> bool:
     """Return whether a task gets a settlement if it is left out for this reason."""
-    is_open = reason in follow_ups.LEFT_OUT and reason not in node.settled_for
-    return is_open and run.extra.settle and not (run.is_stopped or node.is_erased)
+    if not run.extra.settle or run.is_stopped:
+        return False
+    if node.is_erased or node.state in UNFINISHED:
+        return False
+    return reason not in node.settled_for and node.settlements < _MAX_SETTLEMENTS
 
 
-def due_settlements(run: Run, graph: Graph) -> list[Node]:
-    """Return the left-out tasks that await a settlement, the next one first."""
-    due = [node for node in graph if may_settle(run, node, node.combined) and graph.can_combine(node)]
-    contained = {n for node in due for n in node.contains}  # settling a task also brings in those
-    return sorted(due, key=lambda node: (bool(node.sent), node.n in contained))
+def queue_settlement(store: RunStore, reason: str, numbers: list[int], without: list[int]) -> None:
+    n = store.next_own_number()
+    title = f"Settle {task_list(numbers)}"
+    store.put(
+        Task(n=n, key=f"settlement:{n}", title=title, text="", settles=numbers, settles_for=reason, without=without)
+    )
 
 
-def queue_settlement(store: RunStore) -> bool:
-    """Queue one task that the last combining has left out, and return False if none is due."""
-    with changing_tasks(store) as run:
-        graph = store.graph()
-        due = due_settlements(run, graph)
-        if not due or run.combined_revision != run.revision or store.numbers(*UNFINISHED):
-            return False
-        with store.editing(due[0].n) as task:
-            follow_ups.begin_settlement(task, graph)
+def next_subject(replayer: Replayer, job: Task) -> Settling | None:
+    """Return what the agent of a settlement must do next, or None if it has finished."""
+    if len(job.attempt.settled) >= _MAX_TURNS:
+        return None
+
+    series = replayer.replay(replayer.graph, job.without)
+    if job.settles_for == "breaks-check":
+        return _refit(replayer, series, job.settles[0], "breaks-check")
+
+    conflicts = (each for each in series.conflicts.values() if may_settle(replayer.run, each.node, "conflict"))
+    return subject_of(replayer, series, next(conflicts, None))
+
+
+def subject_of(replayer: Replayer, series: Series, conflict: Conflict | None) -> Settling | None:
+    """Return the turn for a conflict or, once none is left, the one for the lock files of all of them."""
+    if conflict:
+        settling = _settling(replayer, conflict.node.n, conflict.piece, conflict.before, "conflict")
+        settling.conflicts = conflict.files
+        return settling
+
+    if locks := sorted({path for link in series.links for form in link.forms for path in form.stale_locks}):
+        last = next(link for link in reversed(series.links) if link.pieces)
+        turn = _refit(replayer, series, last.node.n, "locks")
+        return turn and msgspec.structs.replace(turn, stale_locks=locks)
+    return None
+
+
+def set_locks_aside(replayer: Replayer, settling: Settling) -> bool:
+    """Store a form without the changes to the lock files that conflict, and return whether there are any."""
+    locks = [escaped(path) for path in settling.conflicts if LOCK.search(path)]
+    taken = settling.taken
+    end = with_files(replayer.repository.objects, taken.end, taken.start, locks)
+    if end == taken.end:
+        return False
+
+    with replayer.store.editing(settling.n) as task:
+        earlier = next((form for form in task.forms if form.span == taken), None)
+        form = Form(of=settling.of, span=Span(taken.start, end), onto=settling.onto)
+        form.stale_locks = sorted({*settling.stale_locks, *locks})
+        form.against = earlier.against if earlier else []
+        form.left = earlier.left if earlier else ""
+        task.forms.append(form)
+        replayer.graph.note_state(task)
     return True
 
 
-def withdraw_left_out(store: RunStore) -> bool:
-    """Undo the merges by which an earlier commit of a left-out task is in the combined work. Return whether any was."""
-    with changing_tasks(store) as run:
-        graph = store.graph()
-        left_out = {node.n for node in graph if node.combined in follow_ups.LEFT_OUT}
-        carriers = [node for node in graph if node.combined == "yes" and left_out.intersection(node.contains)]
-        if run.combined_revision != run.revision or not carriers:
-            return False
-        n = min(left_out.intersection(carriers[0].contains))
-        commit = carriers[0].contains[n]
-        with store.editing(n) as task:
-            own = [each.commit for each in task.earlier if each.follow_up_count == len(task.follow_ups)]
-            while commit in own and task.commit != commit:  # only its own settlement is left out
-                task.restore("undone")
-        if commit not in own and not shed(store, run, carriers[0].n, lambda contains: contains.get(n) == commit):
-            return False
-        run.revision += 1
-    return True
+def store_form(store: RunStore, repository: Repository, settling: Settling, commit: str) -> None:
+    """Give the settled task the form that ends in `commit`. Call it in the transaction that ends the turn."""
+    graph = store.graph()
+    against = settling.before
+    if settling.reason == "conflict":  # a drop of a task with other files then costs no settlement
+        files = set(changed_files(repository.objects.git, settling.origin, commit))
+        against = [n for n in against if is_cut(graph[n].files) or not files.isdisjoint(graph[n].files)]
+
+    with store.editing(settling.n) as task:
+        earlier = next((form for form in task.forms if form.span == settling.taken), None)
+        left = "" if task.left else marked(settling.answer, NOT_DONE)  # it would only repeat the task's own mark
+        form = Form(of=settling.of, span=Span(settling.origin, commit), onto=settling.onto)
+        form.against = sorted({*against, *(earlier.against if earlier else ())})
+        form.left = states.all_admissions(earlier.left if earlier else "", left)
+        form.stale_locks = settling.stale_locks if settling.reason == "conflict" else []
+        task.forms.append(form)
+        task.settlements += 1
+        task.settlement = settling.answer
+        task.resolved = bounded(sorted({*task.resolved, *settling.conflicts}))
+        task.resolution = Span(settling.given, commit)
+
+    if settling.reason == "locks":
+        _complete_forms(store, [node for node in graph if node.n in settling.before], settling.n)
 
 
-def describe_conflicts(store: RunStore, repository: Repository) -> None:
-    """Store the files and the combined tasks with which each task still conflicts."""
-    with store.transaction(writes=False):
-        tip = store.run().combined.commit
-        graph = store.graph()
-    conflicting = [node for node in graph if node.combined == "conflict"]
-    if not (tip and conflicting):
-        return
-    git = repository.objects.git
-    combined = (task for task in store.tasks(*SUCCEEDED) if task.combined == "yes")
-    changed = {task.n: set(changed_files(git, task.origin, task.commit)) for task in combined}
-    for node in conflicting:
-        files = repository.conflicts(tip, node.commit)
-        others = [n for n in changed if n not in node.contains and not changed[n].isdisjoint(files)]
-        others = sorted({each for n in others for each in graph[n].repairs or [n]} - {node.n})
-        with store.editing(node.n) as task:
-            task.conflicts = bounded(files)
-            task.conflicts_with = others
+def _complete_forms(store: RunStore, nodes: list[Node], regenerator: int) -> None:
+    """The forms that omit their lock files are whole as long as the task with the regenerated ones stays."""
+    for node in nodes:
+        if any(form.stale_locks for form in node.forms):
+            with store.editing(node.n) as task:
+                for form in task.forms:
+                    form.against = [*form.against, regenerator] if form.stale_locks else form.against
+                    form.stale_locks = []
+
+
+def _refit(replayer: Replayer, series: Series, n: int, reason: str) -> Settling | None:
+    """Return a turn about a task that merges cleanly, unless the results have changed since that was found."""
+    before: list[int] = []
+    for link in series.links:
+        if link.node.n == n and link.pieces:
+            return _settling(replayer, n, link.pieces[-1], before, reason)
+        before.append(link.node.n)
+    return None
+
+
+def _settling(replayer: Replayer, n: int, piece: Piece, before: list[int], reason: str) -> Settling:
+    return Settling(
+        n=n,
+        reason=reason,
+        of=piece.of,
+        taken=piece.taken,
+        origin=replayer.repository.grafted(piece.parent, piece.taken.start),
+        onto=replayer.run.head,
+        before=before,
+        stale_locks=piece.form.stale_locks if piece.form else [],
+    )

@@ -1,134 +1,224 @@
-"""Decide with which commits an attempt starts, and what its model must know about the other tasks."""
+"""Decide with which files an attempt starts, and what its model must know about the other tasks."""
 
 import itertools
-from collections.abc import Sequence
+from collections.abc import Callable
 from typing import NamedTuple
 
-from fleettrio.runs.git.checkout import Checkout
-from fleettrio.runs.git.comparison import changed_files
+import msgspec
+
+from fleettrio._util.answers import shorten
+from fleettrio._util.usertext import escaped
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model.answers import last_answer
+from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.graph import Graph, Node
+from fleettrio.runs.model.patches import Span, spans_of
 from fleettrio.runs.model.prompts import Briefing, Predecessor
-from fleettrio.runs.model.records import SUCCEEDED, Earlier, Result, Task
-from fleettrio.runs.runner.combined_history import Chain
-from fleettrio.runs.runner.combining import parts_of
-from fleettrio.runs.runner.evidence import with_failing_tests
+from fleettrio.runs.model.records import SUCCEEDED, Footing, Settling, Task
+from fleettrio.runs.model.verification import Verdicts
+from fleettrio.runs.runner.gap_tests import tests_of_gaps, with_failing_tests
+from fleettrio.runs.runner.series import Replayer
+from fleettrio.runs.runner.settling import next_subject, set_locks_aside, subject_of
 
 _MAX_PREDECESSORS = 60
+_MAX_COMMITS = 40
 
 
 class Start(NamedTuple):
-    """The commits and the briefing with which an attempt starts."""
+    """The commits and the briefing with which a turn starts."""
 
     commit: str
-    merges: list[str]
-    """The commits whose merge into `commit` is left in progress."""
-    floor: str
-    """The merge of other tasks' work on which it builds, or the base."""
-    contains: dict[int, str]
-    is_unproven: bool
-    """True if a step of a plan cannot rely on `floor` to pass."""
-    briefing: Briefing
-
-    def merge_in(self, checkout: Checkout) -> tuple[str, Briefing]:
-        """Return the commit of the merge as the agent finds it, if there is one, and the complete briefing."""
-        commit, conflicts = checkout.merge_in_progress() if self.merges else ("", None)
-        return commit, self.briefing._replace(conflicts=conflicts)
-
-    def apply(self, task: Task, base: str, unresolved: str, conflicts: Sequence[str]) -> None:
-        """Record it, with the results of `merge_in`, once the agent's files are ready."""
-        if not task.start:
-            if task.contains:  # the record of what that commit contains is about to be replaced
-                task.keep("replaced", task.commit)
-                task.commit = ""
-            task.is_settled = False
-            task.resolved = []
-            task.earlier = [Earlier()] if self.briefing.merged else []  # it starts again if one of those is dropped
-        if self.merges or not task.start:
-            task.merge = self.floor if self.floor != base else ""
-            task.unresolved = unresolved
-            task.is_join = bool(self.merges and (task.sent or not (task.start or task.repairs)))
-        task.resolved = bounded(sorted({*task.resolved, *conflicts}))
-        task.contains = self.contains
-        task.needs_merge = ""
-        task.attempt.is_unproven = self.is_unproven
-        task.attempt.may_leave_failing = self.briefing.has_successors and not task.is_settling
+    footing: Footing
+    briefing: Briefing = Briefing()
+    merge: str = ""
+    """The commit whose merge into `commit` is left in progress."""
+    settling: Settling | None = None
+    """What the agent must settle before it can start on the task itself."""
+    is_unproven: bool = False
+    """True if a step of a plan cannot rely on its start to pass."""
 
 
-def find_start(store: RunStore, repository: Repository, task: Task) -> Start:
-    if task.verifies and not task.is_settling:
-        return _start_of_verification(repository, task, store.run().base)
+def find_start(store: RunStore, repository: Repository, task: Task, mask: Callable[[str], str]) -> Start | None:
+    """Return None if the task is a settlement, and nothing is left to settle."""
     with store.transaction(writes=False):
-        run = store.run()
-        graph = store.graph()
-        sources = {n: _handed_on(store.task(n), graph, task.n) for n in graph.sources(task.n)}
-        predecessors = [] if task.is_settling else _predecessors(store, graph, task)
-    has_successors = bool(graph.descendants(task.n))
-    is_step = bool(task.after) or has_successors
-    chain = _merge_in_order(repository, run.base, _others(repository, run.base, graph, task, is_step=is_step))
-    floor, merges = _floor_and_merges(repository, run.base, task, sources, chain)
-    proven = {result.commit for result in sources.values() if result.state in SUCCEEDED}
-    if run.options.base_check:
-        proven.add(run.base)
+        run, graph = store.run(), store.graph()
+    replayer = Replayer(store, repository, mask, run, graph, takes_stale_locks=True)
+
+    if task.is_verifying:  # without the history, whose messages have the authors' answers
+        commit = repository.objects.commit(
+            f"{task.verified_commit}^{{tree}}", [task.footing.onto], "The work to verify"
+        )
+        return Start(commit, task.footing)
+
+    while True:
+        found = next_subject(replayer, task) if task.settles else _start_of_task(replayer, task)
+        if not isinstance(found, Settling):
+            return found
+        if not set_locks_aside(replayer, found):
+            return _start_of_settlement(replayer, task, found)
+
+
+def _start_of_settlement(replayer: Replayer, task: Task, settling: Settling) -> Start:
+    run, graph = replayer.run, replayer.graph
+    git = replayer.repository.objects.git
+    log = git("log", f"-{_MAX_COMMITS}", "--format=%s", run.head, f"^{run.base}", "--") if run.heads else ""
     briefing = Briefing(
-        titles={node.n: node.title for node in graph if not node.dropped_by or graph.builds_on(task.n, node.n)},
-        predecessors=predecessors,
-        merged=[part.n for part, _ in chain],
-        is_step=is_step,
+        titles={n: graph[n].title for n in settling.before},
+        merged=settling.before,
+        commits="\n".join(f"- {shorten(escaped(subject), 200)}" for subject in log.split("\n") if subject),
+    )
+    return Start(settling.origin, task.footing, briefing, settling.taken.end, settling)
+
+
+def _start_of_task(replayer: Replayer, task: Task) -> Start | Settling:
+    briefing = _briefing(replayer.store, replayer.graph, task)
+    if task.own_start is not None:  # another agent takes over, on the same footing
+        found: Start | Settling = Start(task.start, task.footing, briefing)
+    elif task.start and _can_continue(replayer, task):
+        found = Start(_with_gap_tests(replayer, task, task.start), _continued_footing(task), briefing)
+    else:
+        found = _start_on_others(replayer, task, briefing)
+
+    if isinstance(found, Settling):
+        return found
+    return found._replace(is_unproven=briefing.is_step and not _is_proven(replayer, found.footing.origin))
+
+
+def _continued_footing(task: Task) -> Footing:
+    kept = max(at for at, patch in enumerate(task.patches, 1) if patch.end == task.start)
+    return Footing(origin=task.origin, start=task.start, kept=kept, onto=task.patches[-1].onto, basis=task.basis)
+
+
+def _start_on_others(replayer: Replayer, task: Task, briefing: Briefing) -> Start | Settling:
+    """Start from a replay of other tasks, with any changes that the task brings along."""
+    is_late = _is_late(task, is_step=briefing.is_step)
+    floor = _floor(replayer, task, is_late=is_late)
+    if isinstance(floor, Settling):
+        return floor
+
+    commit, others = floor
+    briefing = briefing._replace(merged=others)
+    footing = Footing(origin=commit, start=commit, kept=_kept_patches(task), onto=replayer.run.head, is_late=is_late)
+    footing.basis = replayer.graph.basis(task.n)
+
+    repository = replayer.repository
+    if carried := _carried(replayer, task):
+        tree, conflicts = repository.replayed(commit, carried.start, carried.end)
+        if conflicts:
+            footing.origin = footing.start = repository.grafted(commit, carried.start)
+            return Start(footing.origin, footing, briefing, carried.end)
+        commit = repository.objects.commit(tree, [commit], "The verifier's tests" if task.repairs else "Earlier work")
+    return Start(_with_gap_tests(replayer, task, commit), footing, briefing)
+
+
+def _is_proven(replayer: Replayer, commit: str) -> bool:
+    """Return whether a commit is known to pass the check."""
+    run = replayer.run
+    if commit == run.base:
+        return run.options.base_check
+    if commit == run.combined.commit:
+        return run.combined.check == "passed"
+    return any(node.commit == commit and node.state in SUCCEEDED for node in replayer.graph)
+
+
+def _can_continue(replayer: Replayer, task: Task) -> bool:
+    """Return whether a task's own commit is still a true picture of its place in the series."""
+    if task.needs_merge or all(patch.end != task.start for patch in task.patches):
+        return False
+    if task.fallback:
+        return True
+    return task.patches[-1].onto == replayer.run.head and task.basis == replayer.graph.basis(task.n)
+
+
+def _is_late(task: Task, *, is_step: bool) -> bool:
+    """Return whether a task starts from all the combined work."""
+    if task.repairs or task.continues or task.needs_merge:
+        return True
+    return bool(task.follow_ups) and not is_step
+
+
+def _carried(replayer: Replayer, task: Task) -> Span | None:
+    """Return the changes that a task brings along to a new start: its own earlier work, or the verifier's tests."""
+    if task.repairs:
+        tests = tests_of_gaps(replayer.repository.objects, task, task.repairs)
+        return Span(task.verified_commit, tests)
+
+    spans = spans_of(task.patches) if task.start else []
+    if not spans:
+        return None
+    form = replayer.forms_of(replayer.graph[task.n], spans[-1])[0]
+    return form.span if form else spans[-1]
+
+
+def _kept_patches(task: Task) -> int:
+    """Return how many patches stay before a new one that does not continue from them."""
+    if not task.commit:  # they cancel out, but the user may have merged the first of them
+        return len(task.patches)
+
+    spans = spans_of(task.patches)
+    if not spans:
+        return len(task.patches)
+    return next(at for at, patch in enumerate(task.patches) if not patch.fate and patch.start == spans[-1].start)
+
+
+def _floor(replayer: Replayer, task: Task, *, is_late: bool) -> tuple[str, list[int]] | Settling:
+    """Return the work that a task starts from, with the other tasks that it has, or what must be settled first."""
+    graph = replayer.graph
+    kept = task.patches[: _kept_patches(task)]
+    if not (is_late or kept) and (commit := _sole_source(replayer, task)):
+        return commit, []
+
+    nodes = graph.ancestors(task.n)
+    required = {node.n for node in nodes if node.has_passed_work or node.is_left_failing} | {task.n}
+    if is_late:
+        nodes = [node for node in graph if node.n != task.n and not graph.builds_on(node.n, task.n)]
+    left_out = {node.n for node in nodes if node.combined in LEFT_OUT} - required
+    earlier_self = msgspec.structs.replace(graph[task.n], patches=kept)
+
+    series = replayer.replay([*nodes, earlier_self], left_out, required)
+    conflict = next((each for n, each in series.conflicts.items() if n in required), None)
+    others = [link.node.n for link in series.links if link.node.n not in required]
+    return subject_of(replayer, series, conflict) or (series.tip, others)
+
+
+def _sole_source(replayer: Replayer, task: Task) -> str:
+    """Return the commit of a predecessor that has all on which a task builds, so that a chain needs no replay."""
+    graph = replayer.graph
+    sources = graph.furthest(graph.sources(task.n))
+    if len(sources) != 1:
+        return ""
+
+    source: Node = graph[sources[0]]
+    is_current = source.patches[-1].onto == replayer.run.head and source.basis == graph.basis(source.n)
+    return source.commit if is_current else ""
+
+
+def _with_gap_tests(replayer: Replayer, task: Task, commit: str) -> str:
+    """Give a follow-up the tests of its step's open gaps."""
+    if not task.follow_ups:
+        return commit
+
+    store, graph = replayer.store, replayer.graph
+    step = graph[graph.family(task.n)[0]]
+    for node in Verdicts(replayer.run, graph, store.evidence()).open_gaps(step.n):
+        if f"gap:{node.n}" not in step.accepted:
+            commit = with_failing_tests(replayer.repository.objects, store.task(node.n), step.n, commit)
+    return commit
+
+
+def _briefing(store: RunStore, graph: Graph, task: Task) -> Briefing:
+    if task.repairs:
+        return Briefing()
+
+    has_successors = any(not node.is_own for node in graph.descendants(task.n))
+    listed = (node for node in graph if not node.dropped_by or graph.builds_on(task.n, node.n))
+    return Briefing(
+        titles={node.n: node.title for node in listed},
+        predecessors=_predecessors(store, graph, task),
+        is_step=bool(task.after) or has_successors,
         has_successors=has_successors,
     )
-    is_unproven = is_step and floor not in proven
-    commit = task.start or floor
-    if task.gets_tests_of and not task.is_settling:
-        commit = with_failing_tests(repository.objects, store.task(task.gets_tests_of), graph.family(task.n)[0], commit)
-    return Start(commit, merges, floor, _contained(task, sources, chain), is_unproven, briefing)
-
-
-def _contained(task: Task, sources: dict[int, Result], chain: Chain) -> dict[int, str]:
-    """Return the commit of each other task whose work the attempt gets."""
-    contains = dict(task.contains) if task.start else {}
-    for n, result in sources.items():
-        contains |= {**result.contains, n: result.commit}
-    for part, _ in chain:
-        contains |= {**part.contains, part.n: part.commit}
-    contains.pop(task.n, None)
-    return contains
-
-
-def _floor_and_merges(
-    repository: Repository, base: str, task: Task, sources: dict[int, Result], chain: Chain
-) -> tuple[str, list[str]]:
-    """Merge the work on which a task builds. Return that merge, and the commits that its agent must merge."""
-    tips = [commit for _, commit in chain[-1:]]
-    if task.start and task.merge:
-        tips.append(task.merge)
-    tips += (result.commit for result in sources.values())
-    git = repository.objects.git
-    if task.start and all(git.contains(task.start, tip) for tip in tips):
-        return task.merge or base, []
-    floor, *merges = _joined(repository, tips or [base], f"Merge the work on which task {task.n} builds")
-    return floor, [each for each in (floor, *merges) if not git.contains(task.start, each)] if task.start else merges
-
-
-def _start_of_verification(repository: Repository, task: Task, base: str) -> Start:
-    """A verifier gets the combined work without its history, whose messages have the authors' answers."""
-    floor = task.merge or base
-    if task.repairs:
-        tips = _joined(repository, [floor, task.tests_commit], "Merge the verifier's failing tests")
-    else:
-        tips = [repository.objects.commit(f"{floor}^{{tree}}", [base], "The work to verify")]
-    return Start(tips[0], tips[1:], floor, task.contains, is_unproven=False, briefing=Briefing())
-
-
-def _handed_on(task: Task, graph: Graph, successor: int) -> Result:
-    """Return the newest result without the work of unrelated tasks, so that those can still be dropped."""
-    results: list[Result] = [each for each in task.earlier if each.follow_up_count == len(task.follow_ups)]
-    results.append(task)
-    related = (each for each in reversed(results) if all(graph.builds_on(successor, n) for n in each.contains))
-    return next(related, results[0])
 
 
 def _predecessors(store: RunStore, graph: Graph, task: Task) -> list[Predecessor]:
@@ -140,44 +230,3 @@ def _predecessors(store: RunStore, graph: Graph, task: Task) -> list[Predecessor
         Predecessor(each.n, last_answer(each), each.output if each.is_left_failing and each.n in direct else None)
         for each in map(store.task, numbers[:_MAX_PREDECESSORS])
     ]
-
-
-def _others(repository: Repository, base: str, graph: Graph, task: Task, *, is_step: bool) -> list[Node]:
-    """Return the combined work that a follow-up or a settlement needs."""
-    if not task.start:
-        parts = parts_of(graph) if task.follow_ups else []
-        parts = [part for part in parts if not is_step or graph.family(task.n)[0] in part.repairs]
-        return [part for part in parts if part.combined in ("yes", None) and not part.sent]
-    combined = (node for node in graph if node.combined == "yes" and node.state in SUCCEEDED)  # some may contain it
-    parts = [node for node in combined if task.needs_merge and not graph.has_unwanted_work(node.contains)]
-    if task.sent:
-        return sorted(parts, key=lambda part: bool(part.sent))
-    parts = [part for part in parts if not part.sent]
-    if task.needs_merge != "conflict":
-        return parts
-    # Only those that change the same files, so that dropping another does not affect it.
-    git = repository.objects.git
-    own = set(changed_files(git, base, task.commit))
-    return [part for part in parts if own.intersection(changed_files(git, base, part.commit))] or parts
-
-
-def _merge_in_order(repository: Repository, tip: str, parts: list[Node]) -> Chain:
-    chain = []
-    for part in parts:
-        if merged := repository.merge(tip, part.commit, f"Merge task {part.n}: {part.title}"):
-            tip = merged
-            chain.append((part, tip))
-    return chain
-
-
-def _joined(repository: Repository, tips: list[str], message: str) -> list[str]:
-    """Return the merge of as many commits as merge cleanly, and then the others."""
-    independent = repository.objects.git("merge-base", "--independent", *tips).split() if tips[1:] else tips
-    joined, *others = dict.fromkeys(tip for tip in tips if tip in independent)
-    conflicting = []
-    for tip in others:
-        if merged := repository.merge(joined, tip, message):
-            joined = merged
-        else:
-            conflicting.append(tip)
-    return [joined, *conflicting]

@@ -4,17 +4,17 @@ import math
 from collections import Counter
 from collections.abc import Iterable
 
+from fleettrio._util.answers import shorten
 from fleettrio.runs.host.consequences import changing_tasks
 from fleettrio.runs.host.edits import cancel
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model import states
-from fleettrio.runs.model.decisions import is_fruitless, is_present
 from fleettrio.runs.model.graph import Graph
-from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Run, Task
+from fleettrio.runs.model.records import UNFINISHED, Footing, Run, Task
+from fleettrio.runs.model.verification import Verdicts, answered_count, obstacle_of, ready_verifiers
 from fleettrio.runs.model.verification_prompts import gaps_prompt, verifier_prompt
 from fleettrio.runs.reading.task_file import CONTEXT
 from fleettrio.runs.wording.status import task_list
-from fleettrio.schema.runs import MAX_TASKS
 
 _GROUP = 8
 
@@ -25,8 +25,11 @@ def queue_verification(store: RunStore) -> bool:
         if not run.verifiers or run.combined_revision != run.revision or store.numbers(*UNFINISHED):
             return False
         graph = store.graph()
-        if not any(_queue_repair(store, run, graph, task) for task in store.tasks("verified") if task.repairs):
-            _queue_verifiers(store, run, graph)
+        verdicts = Verdicts(run, graph, store.evidence())
+        if not any(
+            _queue_repair(store, run, graph, verdicts, task) for task in store.tasks("verified") if task.repairs
+        ):
+            _queue_verifiers(store, run, graph, verdicts)
         return bool(store.numbers("queued"))
 
 
@@ -40,72 +43,56 @@ def end_verification(store: RunStore, reason: str) -> None:
                 store.put(task)
 
 
-def _queue_verifiers(store: RunStore, run: Run, graph: Graph) -> None:
-    """A task that cannot be verified now has had its turn too, so that no later drop starts a verifier."""
-    nodes = (node for node in graph if not (node.verifier or node.verifies or node.sent or node.continues))
-    found = (store.task(node.n) for node in nodes if not node.dropped_by)
-    tasks = [task for task in found if _is_due(task)] if run.extra.verify else []
-    present = [task for task in tasks if is_present(task)]
-    ready = {agent.profile for agent in run.agents if agent.state == "ready"}.intersection(run.verifiers)
-    obstacles = {"check-failed": run.combined.check == "failed", "cancelled": run.is_stopped, "no-agent": not ready}
-    obstacle = next((name for name, applies in obstacles.items() if applies), "")
-    count = math.ceil(len(present) / _GROUP)
-    groups = [(present[len(present) * at // count : len(present) * (at + 1) // count], obstacle) for at in range(count)]
-    groups.append(([task for task in tasks if not is_present(task)], "left-out"))
-    contains = _combined(graph)
-    for group, reason in (each for each in groups if each[0]):
-        n = max(MAX_TASKS, *store.numbers()) + 1
-        numbers = [task.n for task in group]
-        nearest = sorted(contains.keys() - numbers, key=lambda other: abs(other - numbers[-1]))
-        others = [graph[each].title for each in nearest if not graph[each].verifies]
-        written = _written(group)
+def _queue_verifiers(store: RunStore, run: Run, graph: Graph, verdicts: Verdicts) -> None:
+    """Queue a verifier for each group of the tasks that have had none in their present form."""
+    if obstacle_of(run):
+        return
+
+    due = [node.n for node in graph if verdicts.needs_verdict(node) and not (node.is_erased or verdicts.latest(node.n))]
+    combined = [node for node in graph if node.combined == "yes" and not (node.is_own or node.continues)]
+    count = math.ceil(len(due) / _GROUP)
+    for at in range(count):
+        numbers = due[len(due) * at // count : len(due) * (at + 1) // count]
+        nearest = sorted(combined, key=lambda node: abs(node.n - numbers[-1]))
+        others = [node.title for node in nearest if node.n not in numbers]
+        written = _written(map(store.task, numbers))
+
+        n = store.next_own_number()
         verification = Task(
             n=n,
             key=f"verification:{n}",
             title=f"Verify {task_list(numbers)}",
-            text="" if reason else verifier_prompt(run.base, numbers, _texts(group), others),
-            state="cancelled" if reason else "queued",
-            merge=run.combined.commit or run.base,
-            contains=contains,
+            text=verifier_prompt(run.head, numbers, _texts(store, verdicts, numbers), others),
+            footing=Footing(origin=run.head, start=run.head, onto=run.head),
             verifies=numbers,
+            subjects={each: verdicts.form(each) for each in numbers},
             is_verifying=True,
-            verified_commit=run.combined.commit or run.base,
-            unverified=reason,
-            costs={profile: written[profile] for profile in ready},
+            verified_commit=run.combined.commit or run.head,
+            costs={profile: written[profile] for profile in ready_verifiers(run)},
         )
         store.put(verification)
-        for task in group:
-            task.verifier = n
-            store.put(task)
 
 
-def _is_due(task: Task) -> bool:
-    """The operator already judges a task that has had a follow-up, or that another has undone."""
-    has_result = task.state in (*SUCCEEDED, "no-change") or task.combined == "yes"
-    return has_result and not (task.follow_ups or task.undone_by or task.is_erased or is_fruitless(task))
-
-
-def _queue_repair(store: RunStore, run: Run, graph: Graph, repair: Task) -> bool:
+def _queue_repair(store: RunStore, run: Run, graph: Graph, verdicts: Verdicts, repair: Task) -> bool:
     """Turn a verification into its repair, or return False if it can have none."""
-    tasks = [*map(store.task, repair.repairs)]
-    is_unwanted = graph.has_unwanted_work(repair.contains) or any(task.dropped_by for task in tasks)
-    if is_unwanted or all(task.follow_ups for task in tasks) or run.is_stopped or not run.extra.verify:
+    # A task that has changed since gets its own verifier.
+    numbers = [n for n in repair.repairs if graph[n].is_present and repair.subjects.get(n) == verdicts.form(n)]
+    if run.is_stopped or not (numbers and run.extra.verify):
         repair.state = "cancelled"
-    else:
-        states.requeue(repair)
-        repair.title = f"Close the gaps in {task_list(repair.repairs)}"
-        gaps = [claim for claim in repair.claims if claim.is_shown or claim.is_beside]
-        repair.text = gaps_prompt(gaps, repair.output, _texts(map(store.task, sorted({claim.n for claim in gaps}))))
-        repair.merge = run.combined.commit or run.base
-        repair.contains |= _combined(graph)
-        written = _written(tasks)
-        repair.costs = {profile: -written[profile] for profile in run.team}
+        store.put(repair)
+        return False
+
+    states.requeue(repair)
+    repair.after = repair.repairs = numbers
+    subject = f'"{shorten(graph[numbers[0]].title, 150)}"' if len(numbers) == 1 else task_list(numbers)
+    repair.title = f"Close the gaps in {subject}"
+
+    gaps = [claim for claim in repair.claims if claim.is_beside or (claim.is_shown and claim.n in numbers)]
+    repair.text = gaps_prompt(gaps, repair.output, _texts(store, verdicts, sorted({claim.n for claim in gaps})))
+    written = _written(map(store.task, numbers))
+    repair.costs = {profile: -written[profile] for profile in run.team}
     store.put(repair)
-    return repair.state == "queued"
-
-
-def _combined(graph: Graph) -> dict[int, str]:
-    return {node.n: node.commit for node in graph if node.combined == "yes"}
+    return True
 
 
 def _written(tasks: Iterable[Task]) -> Counter[str]:
@@ -117,13 +104,16 @@ def _written(tasks: Iterable[Task]) -> Counter[str]:
     return written
 
 
-def _texts(tasks: Iterable[Task]) -> str:
-    """Return each task's text. A context that several have comes once."""
+def _texts(store: RunStore, verdicts: Verdicts, numbers: Iterable[int]) -> str:
+    """Return each task's text with its follow-ups. A context that several have comes once."""
     first_with: dict[str, int] = {}
     texts = []
-    for task in tasks:
+    for task in map(store.task, numbers):
         own, _, context = task.text.partition(CONTEXT)
         first = first_with.setdefault(context, task.n)
         text = f"{own}\n\nIts context is that of task {first}." if context and first != task.n else task.text
         texts.append(f"=== Task {task.n} ===\n{text}")
+        for member in verdicts.members(task.n):
+            asked = [*member.follow_ups.values()][: answered_count(member)]
+            texts += (f"The operator has since asked for this, which takes precedence:\n{each}" for each in asked)
     return "\n\n".join((*texts, "=== End of the tasks ==="))

@@ -47,7 +47,7 @@ def lists_of(view: RunView) -> dict[str, list[Decision]]:
     for task in sorted(view.tasks, key=urgency):
         why = left_out[task.n]
         if reason := _reasons_of(task, view, why):
-            is_open = task.reason != "contains-dropped" if why else matters_of(task)
+            is_open = why or matters_of(task)
             key = reason, one_line(task.cause if why else _quote_of(task), 300), "" if why else task.changed_lines
             lists["to decide" if is_open else "to read"].setdefault(key, []).append(task)
     return {name: [Decision(tasks, *key) for key, tasks in groups.items()] for name, groups in lists.items()}
@@ -86,16 +86,12 @@ def _verification_to_read(task: RunTask) -> str:
 
 
 def _why_left_out(task: RunTask, view: RunView) -> str:
-    if task.reason == "contains-dropped":
-        return "contains a dropped task"
     if task.combined == "dropped":
         return "dropped" if blocked_tasks(task, view) else ""
     if task.combined == "conflict":
-        return conflict_of(task) or "conflicts with another task"
-    if task.combined == "breaks-check" and task.is_update:
-        return "the check fails on your branch, by itself or together with the tasks"
+        return conflict_of(task) or "conflicts with other work"
     if task.combined == "breaks-check":
-        return "the check fails together with the other tasks"
+        return "the check fails together with the other work"
     if task.state == "failed" and task.reason != "unfinished":
         return _FAILURES.get(task.reason) or (f"failed ({one_line(task.reason, 40)})" if task.reason else "failed")
     if task.state != "check-failed" or task.combined:
@@ -121,7 +117,7 @@ def _doubts(task: RunTask) -> list[str]:
         "the answer says that a part is not done": task.caveat and not is_decided,
         "a part needs a person": task.needs_person,
         f"replaces ignored files of yours, which have copies in {task.saved_in}": task.saved_in,
-        "an agent had to merge it with other tasks": task.settled,
+        "an agent had to merge it with other work": task.settled,
         "resolved conflicts between tasks": task.resolved and not task.settled,
         "its new tests pass without its change": "tests-miss-change" in task.notes,
         "the check passed only when it was repeated": "flaky" in task.notes,

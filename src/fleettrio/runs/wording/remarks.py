@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from fleettrio._util.phrases import counted, name_list
 from fleettrio._util.sizes import format_size
 from fleettrio.runs.wording.status import ranges, task_list
-from fleettrio.runs.wording.verification import describe_verification
+from fleettrio.runs.wording.verification import describe_verification, why_missing
 from fleettrio.schema.runs import MAX_TASKS, RunTask
 
 _NOTES = {
@@ -29,17 +29,25 @@ def doubts_of(task: RunTask) -> list[str]:
 
 def matters_of(task: RunTask) -> list[str]:
     """Say why a task's decision is open."""
-    effect = "left the check failing" if "left-failing" in task.notes else "the check cannot be tried without that"
-    tests = doubts_of(task)[:1] if "needs-own-tests" in task.notes else [*doubts_of(task), effect]
+    effect = "the check cannot be tried without that"
+    tests = (
+        doubts_of(task)[:1]
+        if "needs-own-tests" in task.notes
+        else [*(doubts_of(task) or ["changed the check"]), effect]
+    )
     remover = f"task {task.undone_by}" if task.undone_by <= MAX_TASKS else "a repair"
+    undoing = f"{remover} has removed all its changes" if task.undone_by else "you have reverted it"
     applies = {
         f"held: it {', and '.join(tests)}": "tests" in task.to_decide,
+        "held: it undoes these lines of your own commits": "lines" in task.to_decide,
+        f"held: your disk ignores case, so {name_list(task.collisions)} would replace another file": task.collisions,
         f"held: merging it overwrites your ignored {name_list(task.overwrites)}": task.overwrites and not task.saved_in,
-        f"undone: {remover} has removed all its changes": "undone" in task.to_decide,
+        f"undone: {undoing}": "undone" in task.to_decide,
         "unfinished: its agent " + ("has left a part undone" if task.commit else "changed nothing"): (
             "unfinished" in task.to_decide
         ),
         f"gap: {describe_verification(task)}": "gap" in task.to_decide,
+        f"unverified: {why_missing(task.verification)}": "unverified" in task.to_decide,
     }
     return [matter for matter, is_true in applies.items() if is_true]
 
@@ -68,7 +76,7 @@ def _remarks_on_outcome(task: RunTask) -> Iterator[str]:
         yield "left-failing, fixed later" if task.combined == "yes" else "left-failing"
     if task.blocked_by:
         yield f"blocked by {ranges(task.blocked_by, 20)}"
-    if task.combined and task.combined != "yes" and task.reason != "contains-dropped":
+    if task.combined and task.combined != "yes":
         yield task.combined
     if task.reason not in (*_ROUTINE, task.combined):
         yield task.reason

@@ -13,6 +13,7 @@ _PHASES = {
     "check": "running the check on the base",
     "agents": "starting the agents",
     "combining": "combining the results",
+    "settling": "merging the tasks that were left out",
     "verifying": "verifying the combined work",
     "repairing": "closing the gaps that its verifier has found",
 }

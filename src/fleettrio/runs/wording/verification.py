@@ -10,7 +10,6 @@ from fleettrio.transports.text.sanitise import one_line
 _MISSING = {
     "cancelled": "the run was stopped",
     "no-agent": "the verifier could not start",
-    "left-out": "the combined work lacked it at that time",
     "check-failed": "the combined work failed the check",
     "no-verdict": "the verifier gave no verdict",
     "edited-source": "the verifier changed the program",
@@ -18,7 +17,9 @@ _MISSING = {
 _REPAIRS = {
     "cancelled": "was stopped",
     "dropped": "is withdrawn with another task",
-    "conflict": "conflicts with another task",
+    "conflict": "conflicts with other work",
+    "breaks-check": "fails the check together with other work",
+    "disputed": "does not pass it as it was written",
     "weakened-tests": "passes only with its own changes to the tests",
     "unfinished": "has left a part undone",
 }
@@ -36,12 +37,11 @@ def describe_verification(task: RunTask) -> str:
         )
         place = f"; the failing tests are on {found.tests.branch}" if found.tests and found.tests.branch else ""
         return f"a test by {verifier} shows that a requirement is not met, and {repair}{place}"
-    doubt = f"{author} removed its test as wrong" if author else "no test shows it"
     return {
         "done": f"{verifier} has verified it",
         "repaired": f"a test by {verifier} showed a gap, and {author} closed it",
-        "doubt": f"{verifier} named a gap, but {doubt}",
-    }.get(task.verified or "") or f"it is not verified, because {_why_missing(found)}"
+        "doubt": f"{verifier} named a gap, but no test shows it",
+    }.get(task.verified or "") or f"it is not verified, because {why_missing(found)}"
 
 
 def coverage_of(view: RunView) -> Iterator[str]:
@@ -54,10 +54,12 @@ def coverage_of(view: RunView) -> Iterator[str]:
     missing = defaultdict[str, int](int)
     for task in view.tasks:
         if task.verification and not task.verified:
-            missing[_why_missing(task.verification)] += 1
+            missing[why_missing(task.verification)] += 1
     for reason, count in missing.items():
         yield f"{counted(count, 'task')} not verified, because {reason}; `run --rerun-failed` tries again"
 
 
-def _why_missing(verification: Verification) -> str:
+def why_missing(verification: Verification | None) -> str:
+    if not verification:
+        return ""
     return _MISSING.get(verification.missing) or f"the verifier could not finish ({one_line(verification.missing, 40)})"

@@ -5,13 +5,15 @@ from collections.abc import Callable, Collection
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import escaped
+from fleettrio.runs.audit.names import is_test_case
 from fleettrio.runs.audit.new_tests import NewTests
 from fleettrio.runs.audit.reports import failure_of_test, mentions, named_test
 from fleettrio.runs.audit.trees import with_files
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.model.records import Task
+from fleettrio.runs.model.records import Run, Task
 from fleettrio.runs.model.verification import gaps_of
+from fleettrio.runs.runner.checking import examine_in
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 
 _MAX_PATCH = 4_000
@@ -52,33 +54,50 @@ def reproduce(repository: Repository, verification: Task, checker: Workspace, wa
     verification.output = "\n".join(shorten(output, _MAX_OUTPUT // len(shown)) for output in shown.values())
 
 
-def withdrawn_by(objects: Objects, repair: Task, origin: str, passes_as_in: Callable[[str], bool]) -> list[str] | None:
-    """Return the verifier's tests that a repair has removed or changed, or None if it has only hidden one.
-
-    `passes_as_in` tells whether its work passes with the tests and the check of another commit.
-    """
-    commit = repair.attempt.commit
-    tests = _tests_of(objects, repair)
-    found = _with(objects, origin, repair.tests_commit, tests.paths)
-    if passes_as_in(found):
-        return []
-    withdrawn = [claim.test for claim in repair.claims if claim.is_beside and not tests.is_intact(claim.test, commit)]
-    return withdrawn if withdrawn and passes_as_in(_with(objects, found, commit, tests.files_of(withdrawn))) else None
+def tests_of_gaps(objects: Objects, verification: Task, numbers: Collection[int]) -> str:
+    """Return the verified commit with the tests of these tasks' gaps."""
+    tests = _tests_of(objects, verification)
+    own = [claim.test for claim in gaps_of(verification, numbers)]
+    return tests.commit_of(tests.only(own, [claim.test for claim in verification.claims]))
 
 
 def with_failing_tests(objects: Objects, verification: Task, n: int, commit: str) -> str:
     """Add the tests of a task's gaps to a commit, except in files of which that has another version."""
+    if not verification.repairs:  # it is an earlier run's, whose files may be outdated
+        return commit
     tests = _tests_of(objects, verification)
     return tests.commit_of(tests.only(*_names(verification, n)), commit)
 
 
-def closes_gap(objects: Objects, verification: Task, n: int, commit: str, check: Callable[[str], Verdict]) -> bool:
-    """Return whether a commit passes the tests of a task's gaps. Those of other tasks in the same files may fail."""
-    own, others = _names(verification, n)
-    paths = _tests_of(objects, verification).only(own, others)
-    verdict = check(_with(objects, commit, verification.tests_commit, paths))
-    failing = {test for test in (*own, *others) if failure_of_test(verdict.output, test)}
-    return verdict.is_pass or bool(failing and failing.isdisjoint(own))
+def closes_gap(
+    run: Run, repository: Repository, verification: Task, n: int, commit: str, check: Callable[[str], Verdict]
+) -> bool:
+    """Return whether a commit passes the tests of a task's gaps, as the verifier wrote them."""
+    if not verification.tests_commit:  # they were too large to bring from an earlier run
+        return False
+    if verification.repairs and repository.tree_of(commit) == repository.tree_of(verification.verified_commit):
+        return False
+
+    objects = repository.objects
+    own, everyone = _names(verification, n)
+    trial = _with(objects, commit, verification.tests_commit, _tests_of(objects, verification).only(own, everyone))
+    verdict = check(trial)
+    if not (verdict.is_pass or _fails_only_others(verdict.output, own, everyone)):
+        return False
+
+    # A change to a helper of the tests, or to the check, can make a test pass too.
+    audit = examine_in(run, objects, verification.tests_commit, trial)
+    if not audit.trials or all(map(is_test_case, audit.doubted)):
+        return True
+    with_added, _ = audit.trials
+    verdict = check(with_added)
+    return verdict.is_pass or not any(failure_of_test(verdict.output, test) for test in own)
+
+
+def _fails_only_others(output: str, own: list[str], everyone: list[str]) -> bool:
+    """Other tasks' tests in the same file may fail. A check may stop there, so the task's own must be seen to run."""
+    has_run_own = all(mentions(output, test) and not failure_of_test(output, test) for test in own)
+    return has_run_own and any(failure_of_test(output, test) for test in everyone)
 
 
 def _tests_of(objects: Objects, verification: Task) -> NewTests:

@@ -1,0 +1,151 @@
+"""Find the lines of other work that a commit has lost, or that it has brought back.
+
+Lines are compared without their place and indentation, so one that has moved is still there.
+"""
+
+import contextlib
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
+
+from fleettrio.runs.audit.names import LOCK
+from fleettrio.runs.audit.trees import Blobs, blobs_of
+from fleettrio.runs.git.command import Git
+from fleettrio.runs.model.patches import Span
+
+_MAX_BYTES = 16 * 2**20
+"""A larger file counts as one line."""
+_WORD = re.compile(r"\w+|[<>=!+*/&|%^-]+")
+_EXISTS = "(the file "
+_ABSENT = "000000"
+
+Place = tuple[str, str]
+"""A path and a line."""
+
+
+class WrongLine(NamedTuple):
+    """A line that a commit has removed, if `sign` is `-`, or added."""
+
+    path: str
+    sign: str
+    text: str
+
+
+class Delta:
+    """The lines that some changes add to each file and remove from it, except in lock files and without a word."""
+
+    def __init__(self) -> None:
+        self.added = Counter[Place]()
+        self.removed = Counter[Place]()
+        self.remaining: set[Place] = set()
+        """The removed lines of which their file still has a copy."""
+
+    def net_lines(self) -> Counter[str]:
+        """Return by how much the number of each line changes, over all files."""
+        net = Counter[str]()
+        for (_, line), count in self.added.items():
+            net[line] += count
+        for (_, line), count in self.removed.items():
+            net[line] -= count
+        return net
+
+    def net_words(self) -> Counter[str]:
+        net = Counter[str]()
+        for line, count in self.net_lines().items():
+            for word in _WORD.findall(line):
+                net[word] += count
+        return net
+
+    def discount(self, other: Delta) -> None:
+        """Forget the changes that are those of `other`."""
+        self.added -= other.added
+        self.removed -= other.removed
+
+
+@contextlib.contextmanager
+def whole_blobs(git: Git) -> Iterator[Blobs]:
+    with blobs_of(git, _MAX_BYTES) as blobs:
+        yield blobs
+
+
+def delta_of(blobs: Blobs, spans: Iterable[Span], paths: Collection[str] | None = None) -> Delta:
+    """Return the changes of all these spans, by default in all files."""
+    delta = Delta()
+    for span in spans:
+        changes = blobs.git.changes("diff-tree", span.start, span.end)
+        changes = [one for one in changes if not LOCK.search(one.path) and (paths is None or one.path in paths)]
+        blobs.load_versions(changes)
+        for one in changes:
+            before = _lines(blobs, one.path, one.old_mode, one.old)
+            after = _lines(blobs, one.path, one.mode, one.new)
+            delta.added.update(after - before)
+            delta.removed.update(before - after)
+            delta.remaining.update(place for place in before - after if place in after)
+    return delta
+
+
+def paths_of(git: Git, spans: Iterable[Span]) -> set[str]:
+    return {one.path for span in spans for one in git.changes("diff-tree", span.start, span.end)}
+
+
+def lost_lines(theirs: Delta, own: Delta, result: Delta) -> list[WrongLine]:
+    """Return the lines that `theirs` adds and `result` removes. `result` is `own`, as it was applied after `theirs`."""
+    own_lines, result_lines = own.net_lines(), result.net_lines()
+    suspects = [
+        (path, line)
+        for path, line in result.removed
+        if (path, line) in theirs.added and result_lines[line] < min(own_lines[line], 0)
+    ]
+    blends = _Blends(theirs, own, result) if suspects else None
+    return [WrongLine(path, "-", line) for path, line in suspects if blends and not blends.has(line)]
+
+
+def returned_lines(theirs: Delta, own: Delta, result: Delta) -> list[WrongLine]:
+    """Return the lines and files that `theirs` removes and `result` adds, although they are not new in `own`."""
+    own_lines, result_lines, their_lines = own.net_lines(), result.net_lines(), theirs.net_lines()
+    moved = {line for _, line in own.removed}
+    found = []
+    for path, line in result.added:
+        was_removed_here = (path, line) in theirs.removed and (path, line) not in theirs.remaining
+        was_removed_before_move = line in moved and their_lines[line] < 0
+        is_extra = result_lines[line] > max(own_lines[line], 0)
+        if is_extra and (was_removed_here or was_removed_before_move):
+            found.append(WrongLine(path, "+", line))
+    return found
+
+
+class _Blends:
+    """Tells whether a line has become a part of the lines that `result` has written in its place."""
+
+    def __init__(self, theirs: Delta, own: Delta, result: Delta) -> None:
+        self._their_words = theirs.net_words()
+        self._own_words = own.net_words()
+        self._result_words = result.net_words()
+        self._written = [set(_WORD.findall(line)) for _, line in result.added]
+
+    def has(self, line: str) -> bool:
+        if line.startswith(_EXISTS):  # its lines decide, since the file may have been renamed
+            return True
+
+        words = set(_WORD.findall(line))
+        if any(map(self._is_lost, words)):
+            return False
+        successors = [other for other in self._written if 2 * len(words & other) >= len(words)]
+        return any(not any(map(self._has_returned, other - words)) for other in successors)
+
+    def _is_lost(self, word: str) -> bool:
+        is_replaced_by_task = self._own_words[word] < 0
+        return self._result_words[word] < self._own_words[word] and not is_replaced_by_task
+
+    def _has_returned(self, word: str) -> bool:
+        return self._their_words[word] < 0 and self._result_words[word] > max(self._own_words[word], 0)
+
+
+def _lines(blobs: Blobs, path: str, mode: str, blob: str) -> Counter[Place]:
+    if mode == _ABSENT:
+        return Counter()
+    text = (blobs.data(blob) or b"").decode("utf-8-sig", "surrogateescape")
+    lines = [line.strip() for line in text.split("\n") if re.search(r"\w", line)]
+    whole = f"(the contents {blob[:12]})"
+    return Counter((path, line) for line in (f"{_EXISTS}{path})", *(lines or [whole])))
