@@ -66,7 +66,7 @@ def test_a_check_that_an_agent_wrote_reaches_nothing_outside(home, monkeypatch, 
         "cat ~/Documents/thesis ~/.ssh/known_hosts",
         "touch $XDG_CACHE_HOME/a $CARGO_HOME/registry/a && ln $XDG_CACHE_HOME/a linked",
         "mv $(mktemp) moved && mkdir b && git mv README.md b && git commit -m work && git log -p",
-        "yes | true; test ${PIPESTATUS[0]} = 141",
+        "command yes | true; test ${PIPESTATUS[0]} = 141",
     ]
     refused = [
         *(f"cat ~/{file}" for file in SECRETS),
