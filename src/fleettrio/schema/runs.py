@@ -559,6 +559,11 @@ class Part(msgspec.Struct, kw_only=True, omit_defaults=True):
     commit: Commit | None = None
     final: Commit | None = None
     """The last commit that was built on it: the combined one, or else its task's."""
+    carriers: list[Commit] = []
+    """The commits of the combined branch that have had it.
+
+    Any of them in a branch's history shows that it has arrived.
+    """
     follow_ups: list[str] = []
     """Those that it has answered or, without a commit, has yet to answer."""
     left: str = ""
