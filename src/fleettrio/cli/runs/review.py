@@ -29,7 +29,7 @@ from fleettrio.git.projects.packs import opened
 from fleettrio.git.projects.pieces import is_transient, persist
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.assessing import Assessment, assess
-from fleettrio.runs.laptop.branch_updates import replaced_remotes, send_branch
+from fleettrio.runs.laptop.branch_updates import branch_to_send, replaced_remotes, send_branch
 from fleettrio.runs.laptop.diffs import diff_of
 from fleettrio.runs.laptop.fetching import Review, fetch_run, read_run, read_without_fetching
 from fleettrio.runs.laptop.results import fetch_results
@@ -145,6 +145,8 @@ def review(
         with opened(working_directory()) as repo:
             session = stack.enter_context(contextlib.closing(Session(only_reads=not is_change)))
             run = session.find(repo, name) if is_change or wait else session.find_to_read(repo, name)
+            if update:  # before an acceptance takes effect
+                branch_to_send(repo, run, onto)
             if again or drop:
                 check_not_merged(session, repo, run, tasks, again)
             if again or drop or accept:

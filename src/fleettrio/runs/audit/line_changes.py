@@ -7,29 +7,21 @@ import contextlib
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from typing import NamedTuple
 
 from fleettrio.runs.audit.names import LOCK
 from fleettrio.runs.audit.trees import Blobs, blobs_of
 from fleettrio.runs.git.command import Git
-from fleettrio.runs.model.patches import Span
+from fleettrio.runs.model.patches import Span, WrongLine
 
 _MAX_BYTES = 16 * 2**20
 """A larger file counts as one line."""
 _WORD = re.compile(r"\w+|[<>=!+*/&|%^-]+")
 _EXISTS = "(the file "
+_EXECUTABLE = "(the executable bit)"
 _ABSENT = "000000"
 
 Place = tuple[str, str]
 """A path and a line."""
-
-
-class WrongLine(NamedTuple):
-    """A line that a commit has removed, if `sign` is `-`, or added."""
-
-    path: str
-    sign: str
-    text: str
 
 
 class Delta:
@@ -131,12 +123,17 @@ class _Blends:
         words = set(_WORD.findall(line))
         if any(map(self._is_lost, words)):
             return False
-        successors = [other for other in self._written if 2 * len(words & other) >= len(words)]
+
+        staying = {word for word in words if not self._is_replaced(word)}
+        successors = (other for other in self._written if 2 * len(staying & other) >= len(staying))
         return any(not any(map(self._has_returned, other - words)) for other in successors)
 
+    def _is_replaced(self, word: str) -> bool:
+        """Return whether the task itself removes a word, as when it renames a function."""
+        return self._own_words[word] < 0
+
     def _is_lost(self, word: str) -> bool:
-        is_replaced_by_task = self._own_words[word] < 0
-        return self._result_words[word] < self._own_words[word] and not is_replaced_by_task
+        return self._result_words[word] < self._own_words[word] and not self._is_replaced(word)
 
     def _has_returned(self, word: str) -> bool:
         return self._their_words[word] < 0 and self._result_words[word] > max(self._own_words[word], 0)
@@ -148,4 +145,5 @@ def _lines(blobs: Blobs, path: str, mode: str, blob: str) -> Counter[Place]:
     text = (blobs.data(blob) or b"").decode("utf-8-sig", "surrogateescape")
     lines = [line.strip() for line in text.split("\n") if re.search(r"\w", line)]
     whole = f"(the contents {blob[:12]})"
-    return Counter((path, line) for line in (f"{_EXISTS}{path})", *(lines or [whole])))
+    marks = [f"{_EXISTS}{path})", *([_EXECUTABLE] if mode == "100755" else [])]
+    return Counter((path, line) for line in (*marks, *(lines or [whole])))

@@ -103,6 +103,8 @@ def _queue_follow_up(store: RunStore, judgement: Judgement, task: Task, text: st
     if _is_built_on(judgement, task):
         task = _later_task(store, judgement, task, key)
     else:
+        if task.combined in follow_ups.LEFT_OUT and task.forms:  # it continues from its last settlement
+            task.left = all_admissions(task.left, task.forms[-1].left)
         follow_ups.resume(task)
         task.settled_for = []
         graph.note_state(task)  # for the next follow-up of the same change
@@ -131,7 +133,7 @@ def _what_is_open(store: RunStore, judgement: Judgement, n: int) -> str:
     keys = {matter.key for matter in judgement.open.get(n, ())}
     told = [describe_undecided_gaps(store, judgement, graph.family(n)[0])]
     holds = (hold for hold in evidence.wrong_lines if f"lines:{hold.key}" in keys)
-    told += (f"Its work has undone the operator's own changes in this way:\n{hold.lines}" for hold in holds)
+    told += (f"Its commit has undone other changes in this way:\n{hold.lines}" for hold in holds)
     return "\n\n".join(filter(None, told))
 
 

@@ -7,7 +7,7 @@ from fleettrio._util.transfers import Call, Progress
 from fleettrio._util.usertext import escaped
 from fleettrio.errors import USAGE
 from fleettrio.git.packing import Limit
-from fleettrio.git.projects.branches import list_refs, resolve
+from fleettrio.git.projects.branches import current_ref, list_refs, resolve
 from fleettrio.git.projects.packs import present, write_pack
 from fleettrio.git.projects.pieces import persist
 from fleettrio.git.projects.sending import upload
@@ -66,6 +66,9 @@ def position_of(repo: ScratchRepository, run: RunSummary, results: RunResults | 
 
     current = current_branch(repo, run.name)
     here = _position(repo, run, results, current, repo.head) if current else Position()
+    if not (run.branch or current or current_ref(repo)):  # it has started from a detached HEAD too
+        detached = _position(repo, run, results, "HEAD", repo.head)
+        return here if detached.standing == "merged" else detached
     if run.branch in ("", current) or here.standing == "merged":
         return here
 
@@ -134,13 +137,13 @@ def send_branch(
 ) -> str:
     """Have the host replay the series on the branch `onto`, by default the run's own. Say what happens."""
     run = results.summary
-    branch = _branch_to_send(repo, run, onto)
+    branch = branch_to_send(repo, run, onto)
     position = _position(repo, run, results, branch, resolve(repo, _HEADS + branch))
 
     has_left_out = any(task.combined in LEFT_OUT for task in view.tasks)
     has_reverted = any(standing == "reverted" for _, standing in position.parts) and position.commit != run.head
     is_needed = position.standing == "moved" or has_left_out or has_reverted
-    if not is_needed and run.branch in ("", branch):
+    if not is_needed and onto in ("", run.branch):
         return "there is nothing to update"
 
     prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(run.host, results.profiles))
@@ -156,7 +159,8 @@ def send_branch(
     return f"{run.host} replays the tasks on {branch}, and checks the result"
 
 
-def _branch_to_send(repo: ScratchRepository, run: RunSummary, onto: str) -> str:
+def branch_to_send(repo: ScratchRepository, run: RunSummary, onto: str) -> str:
+    """Return the branch of an update, or refuse if that is in doubt."""
     if onto:
         if onto.startswith(f"run/{run.name}/") or _HEADS + onto not in list_refs(repo, _HEADS):
             raise RunError(

@@ -100,7 +100,8 @@ def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
     if last and not updated and (error := _refusal(last, progress, keys)):
         if not _only_changes_run(plan, tasks, last):
             raise error
-        return Continuation(tasks, earlier, last, [f"its tasks start from {last.summary.base[:12]}, and not from HEAD"])
+        notes = [] if last.head == repo.head else [f"its tasks start from {last.head[:12]}, and not from HEAD"]
+        return Continuation(tasks, earlier, last, notes)
     _add_progress(earlier, tasks, progress, has_namesake=bool(named))
     if not (updated or remaining(tasks.tasks, earlier)):
         hint = "add a task, or reword one to have it done again"

@@ -139,7 +139,7 @@ def _weakened_tests(case: Case) -> Iterator[Matter]:
 
 
 def _wrong_lines(case: Case) -> Iterator[Matter]:
-    """Does the tip keep each line that the user has added, and lack each that the user has removed?"""
+    """Does the tip keep each line that the user has added, and lack each removed one? Did settlements keep theirs?"""
     for hold in case.evidence.wrong_lines:
         for n in case.graph[hold.n].owners:
             yield Matter(n, "lines", hold.key)

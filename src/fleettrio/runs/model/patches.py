@@ -5,7 +5,7 @@ another task's work, so a task that is left out leaves no trace.
 """
 
 from collections.abc import Iterable
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -32,6 +32,14 @@ class Patch(msgspec.Struct, omit_defaults=True):
     """The last commits of the combined branch that have had it."""
 
 
+class WrongLine(NamedTuple):
+    """A line that a commit should not have removed, if `sign` is `-`, or added."""
+
+    path: str
+    sign: str
+    text: str
+
+
 class Form(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The result of a settlement: other changes that can stand in for those of `of`."""
 
@@ -41,9 +49,13 @@ class Form(msgspec.Struct, kw_only=True, omit_defaults=True):
     against: list[int] = []
     """The other tasks that it was made to fit. It may have traces of their work."""
     stale_locks: list[str] = []
-    """The lock files whose changes it omits. It is incomplete until those have been regenerated."""
+    """The lock files whose changes it omits. It counts only in a series in which a form `regenerates` them."""
+    regenerates: list[Span] = []
+    """The `of` of the forms whose lock files it has regenerated."""
+    lost: list[WrongLine] = []
+    """The lines of either side that its agent has removed."""
     left: str = ""
-    """What its agent has marked as not done."""
+    """What its agent has admitted to be not done."""
 
 
 def spans_of(patches: Iterable[Patch]) -> list[Span]:

@@ -6,7 +6,7 @@ from typing import Literal
 import msgspec
 
 from fleettrio.errors import FAILED, FleetTrioError
-from fleettrio.runs.model.patches import Form, Patch, Span
+from fleettrio.runs.model.patches import Form, Patch, Span, WrongLine
 from fleettrio.schema.runs import (
     MAX_TASKS,
     AttemptView,
@@ -91,7 +91,7 @@ class Evidence(msgspec.Struct, kw_only=True):
     accepted_edits: list[int] = []
     """The tasks whose accepted edits the tip has."""
     wrong_lines: list[Hold] = []
-    """The user's new lines that the tip lacks, and the removed ones that it has."""
+    """The added lines of the user or of a settled task that the tip lacks, and the removed ones that it has."""
     undone: dict[int, int] = {}
     """For each task whose work the tip lacks, the task that has removed it. The user is 0."""
     admissions: dict[int, str] = {}
@@ -167,6 +167,14 @@ class Settling(msgspec.Struct, kw_only=True):
     """The files as the agent found them, with any conflict markers."""
     conflicts: list[str] = []
     answer: str = ""
+    known_left: str = ""
+    """The task's own admissions, which the agent may merely repeat."""
+    left: str = ""
+    is_finishing: bool = False
+    """The last two are as in `Attempt`."""
+    regenerates: list[Span] = []
+    lost: list[WrongLine] = []
+    """The last two are as in `Form`."""
 
 
 class Attempt(AttemptView, kw_only=True):
@@ -386,6 +394,8 @@ class Task(msgspec.Struct, kw_only=True):
             attempt.findings.lines = ""
             if attempt.settling:
                 attempt.settling.answer = ""
+                attempt.settling.known_left = ""
+                attempt.settling.left = attempt.settling.left and ERASED_TEXT
             attempt.first_answer = None
             attempt.passed = None
             attempt.left = attempt.left and ERASED_TEXT

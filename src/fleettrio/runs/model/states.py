@@ -155,12 +155,15 @@ def heard(task: Task, answer: str, *, is_incomplete: bool = False) -> None:
     """Record a turn's answer, and its marks. Only an answer whose prompt has shown an admission can withdraw it."""
     attempt = task.attempt
     enter(task, "snapshot")
-    if attempt.settling:
-        attempt.settling.answer = shorten(f"{attempt.settling.answer}\n{answer}".strip(), MAX_TEXT)
+    admitted = admission_in(answer) or (_UNREPORTED if is_incomplete else "")
+    if settling := attempt.settling:
+        new = (line for line in admitted.split("\n") if line not in settling.known_left.split("\n"))
+        settling.left = all_admissions("" if settling.is_finishing else settling.left, *new)
+        settling.is_finishing = False
+        settling.answer = shorten(f"{settling.answer}\n{answer}".strip(), MAX_TEXT)
         return
 
     standing = "" if attempt.is_finishing else attempt.left
-    admitted = admission_in(answer) or (_UNREPORTED if is_incomplete else "")
     attempt.left = all_admissions(standing, admitted)
     attempt.is_finishing = False
     task.needs_person = shorten(marked(answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
@@ -177,7 +180,7 @@ def all_admissions(*texts: str) -> str:
 def resolved(task: Task, commit: str, unclean: str, lost_work: str, wrong_lines: str) -> bool:
     """Take the step that follows the snapshot of a settlement, or return True if that snapshot can stand.
 
-    `wrong_lines` are the user's own, about which the user can decide. A loss of any other work is a failure.
+    The user can decide about single `wrong_lines`, and about an admission. `lost_work` is a failure.
     """
     task.attempt.commit = commit
     if unclean:
@@ -189,6 +192,11 @@ def resolved(task: Task, commit: str, unclean: str, lost_work: str, wrong_lines:
         return False
     if lost_work:
         _end_for_loss(task, lost_work)
+        return False
+
+    settling = task.attempt.settling
+    if settling and settling.left and _remind(task, "unfinished", finish_prompt(settling.left)):
+        settling.is_finishing = True
         return False
     return True
 
@@ -405,7 +413,8 @@ def _left_after(task: Task) -> str:
     if not replaces_result(task):
         return all_admissions(task.left, attempt.left)
 
-    if _rule(attempt.outcome).is_empty:  # then all of it is left to a person
+    has_done_nothing = _rule(attempt.outcome).is_empty or attempt.commit == task.footing.start
+    if has_done_nothing:  # then all of it is left to a person
         return all_admissions(attempt.left, *(marked(answer, NEEDS_PERSON) for answer in attempt.answers))
     return attempt.left
 

@@ -32,7 +32,7 @@ from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.checking import audit, check_attempt, examine_in
 from fleettrio.runs.runner.gap_tests import reproduce
 from fleettrio.runs.runner.journals import collect, journal_of
-from fleettrio.runs.runner.lost_work import lost_in_repair, lost_in_settlement
+from fleettrio.runs.runner.lost_work import Losses, lost_in_repair, lost_in_settlement
 from fleettrio.runs.runner.results import replace_result
 from fleettrio.runs.runner.settling import store_form
 from fleettrio.runs.runner.starts import Start, find_start
@@ -336,11 +336,11 @@ class Slot:
             )
 
     def _take_settlement(self, task: Task, settling: Settling, snapshot: Snapshot) -> None:
-        losses = ("", "")
+        losses = Losses()
         if not snapshot.unclean:
             git = self._repository.objects.git
             losses = lost_in_settlement(git, self._store.run(), self._store.graph(), settling, snapshot.commit)
-        lost_work, wrong_lines = (text and self.worktree.checkout.mask(text) for text in losses)
+        lost_work, wrong_lines = (text and self.worktree.checkout.mask(text) for text in (losses.work, losses.lines))
 
         with self._store.transaction():
             with self._store.editing(task.n) as stored:
@@ -348,7 +348,9 @@ class Slot:
                     stored.keep(label, commit)
                 if not states.resolved(stored, snapshot.commit, snapshot.unclean, lost_work, wrong_lines):
                     return
+                settling.lost = [*losses.task_lines]
                 if settling.reason == "breaks-check":
+                    stored.attempt.settling = settling
                     states.enter(stored, "check")
                     return
 

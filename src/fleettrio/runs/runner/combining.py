@@ -124,7 +124,8 @@ def _part_of(node: Node, link: Link | None, series: Series, breaking: dict[int, 
     if node.is_left_failing or not (node.commit or node.n in series.conflicts or node.n in breaking):
         return None
 
-    cause = series.causes[node.n]
+    if not (cause := series.causes.get(node.n)):  # it has no patch to replay
+        return "yes"
     if cause in breaking:
         return "breaks-check"
     return "conflict" if cause in series.conflicts else "dropped"

@@ -6,7 +6,7 @@ from fleettrio.runs.model.states import all_admissions
 from fleettrio.runs.model.verification import gaps_of
 from fleettrio.runs.runner.combined_checks import Checks
 from fleettrio.runs.runner.gap_tests import closes_gap
-from fleettrio.runs.runner.lost_work import undone_tasks
+from fleettrio.runs.runner.lost_work import lost_by_forms, undone_tasks
 from fleettrio.runs.runner.needed_edits import EditSearch
 from fleettrio.runs.runner.series import Replayer, Series
 from fleettrio.runs.runner.users_lines import UsersLines
@@ -26,7 +26,7 @@ def gather_evidence(replayer: Replayer, series: Series, checks: Checks, *, may_t
             evidence.admissions[link.node.n] = left
 
     with whole_blobs(git) as blobs:
-        evidence.wrong_lines = UsersLines(blobs, run, graph).holds(series)
+        evidence.wrong_lines = UsersLines(blobs, run, graph).holds(series) + lost_by_forms(blobs, series)
         if run.options.check and links:
             edits = EditSearch(replayer, blobs, links)
             evidence.needed_edits = edits.needed(checks if may_try else None)

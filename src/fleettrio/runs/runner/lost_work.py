@@ -1,10 +1,11 @@
 """Find the work that a settlement, a repair or any later task has removed."""
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import escaped
-from fleettrio.runs.audit.line_changes import WrongLine, delta_of, paths_of, returned_lines, whole_blobs
+from fleettrio.runs.audit.line_changes import delta_of, lost_lines, paths_of, returned_lines, whole_blobs
 from fleettrio.runs.audit.remains import prefetch, remains
 from fleettrio.runs.audit.resolution import discarded
 from fleettrio.runs.audit.trees import Blobs, blobs_of
@@ -12,26 +13,44 @@ from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.host.views import is_cut
 from fleettrio.runs.model.graph import Graph, Node
-from fleettrio.runs.model.patches import Patch, Span
-from fleettrio.runs.model.records import Run, Settling, Task
+from fleettrio.runs.model.patches import Patch, Span, WrongLine
+from fleettrio.runs.model.records import Hold, Run, Settling, Task
 from fleettrio.runs.runner.series import Link, Series
-from fleettrio.runs.runner.users_lines import UsersLines
+from fleettrio.runs.runner.users_lines import UsersLines, hold_of
 
 _MAX_LOSS = 500
+_MAX_STORED = 200
 _MAX_LINES = 40
 
 
-def lost_in_settlement(git: Git, run: Run, graph: Graph, settling: Settling, commit: str) -> tuple[str, str]:
-    """Describe the work of tasks that a settlement has lost in `commit`, and then its wrong lines of the user's."""
+class Losses(NamedTuple):
+    """What a settlement has lost."""
+
+    work: str = ""
+    """Whole tasks, whole sides of a conflict, and removals."""
+    users_lines: Sequence[WrongLine] = ()
+    task_lines: Sequence[WrongLine] = ()
+
+    @property
+    def lines(self) -> str:
+        return "\n".join((*_described(self.users_lines, "the operator"), *_described(self.task_lines, "a task")))
+
+
+def lost_in_settlement(git: Git, run: Run, graph: Graph, settling: Settling, commit: str) -> Losses:
+    """Find what a settlement has lost in `commit`."""
     node = graph[settling.n]
     result = Span(settling.origin, commit)
     with whole_blobs(git) as blobs:
         users = UsersLines(blobs, run, graph).wrong_in(node, result)
 
-        # A conflict shows the lines that the other side has removed, such as a dropped task's, like the task's own.
         paths = paths_of(git, [result, settling.taken])
         theirs = delta_of(blobs, [Span(settling.taken.start, settling.origin)], paths)
-        returned = returned_lines(theirs, delta_of(blobs, [settling.taken]), delta_of(blobs, [result]))
+        ours, applied = delta_of(blobs, [settling.taken]), delta_of(blobs, [result])
+        from_own_side = delta_of(blobs, [Span(settling.taken.end, commit)], paths)
+
+    # A conflict shows the lines that the other side has removed, such as a dropped task's, like the task's own.
+    returned = returned_lines(theirs, ours, applied)
+    lost = lost_lines(theirs, ours, applied) + lost_lines(ours, theirs, from_own_side)
 
     with blobs_of(git) as blobs:
         losses = _lost_tasks(blobs, map(graph.__getitem__, settling.before), settling.given, commit)
@@ -45,7 +64,21 @@ def lost_in_settlement(git: Git, run: Run, graph: Graph, settling: Settling, com
                 losses.append(f"One side of a conflict in {path}:\n{shorten(text, _MAX_LOSS)}")
 
     losses += _described([line for line in returned if line not in users], "other work")
-    return "\n".join(losses), "\n".join(_described(users, "the operator"))
+    task_lines = [WrongLine(escaped(line.path), "-", escaped(line.text)) for line in lost if line not in users]
+    return Losses("\n".join(losses), users, task_lines[:_MAX_STORED])
+
+
+def lost_by_forms(blobs: Blobs, series: Series) -> list[Hold]:
+    """Return the lines of tasks that the settlements in a series have lost, unless later work has restored them."""
+    holds = []
+    for link in series.links:
+        if not (lost := {line for form in link.forms for line in form.lost}):
+            continue
+        since = delta_of(blobs, [Span(link.commit, series.tip)])
+        restored = {(escaped(path), escaped(text)) for path, text in since.added}
+        if lost := {line for line in lost if (line.path, line.text) not in restored}:
+            holds.append(hold_of(link.node.n, lost))
+    return holds
 
 
 def lost_in_repair(git: Git, graph: Graph, repair: Task, commit: str) -> str:
@@ -116,7 +149,7 @@ def _is_users(side: str, users: list[WrongLine]) -> bool:
     return known.issuperset(lines)
 
 
-def _described(lines: list[WrongLine], author: str) -> Iterator[str]:
+def _described(lines: Sequence[WrongLine], author: str) -> Iterator[str]:
     headings = {"-": f"These lines, which {author} has added:", "+": f"The removal of these lines by {author}:"}
     for sign, heading in headings.items():
         if shown := [escaped(f"{line.path}: {line.text}") for line in lines if line.sign == sign][:_MAX_LINES]:

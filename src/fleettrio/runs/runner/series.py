@@ -73,6 +73,13 @@ class Series:
     def links(self) -> list[Link]:
         return [link for unit in self.units for link in unit]
 
+    @property
+    def incomplete_forms(self) -> list[Form]:
+        """The forms that omit their changes to lock files, which no other has regenerated."""
+        forms = [form for link in self.links for form in link.forms]
+        regenerated = {span for form in forms for span in form.regenerates}
+        return [form for form in forms if form.stale_locks and form.of not in regenerated]
+
 
 @dataclasses.dataclass
 class Replayer:
@@ -85,12 +92,23 @@ class Replayer:
     graph: Graph
     takes_stale_locks: bool = False
     """Whether it may use the forms whose lock files an agent has yet to regenerate."""
+    _refused: list[Form] = dataclasses.field(default_factory=list, init=False)
 
-    def replay(self, nodes: Iterable[Node], without: Collection[int] = (), required: Collection[int] = ()) -> Series:
+    def replay(
+        self, nodes: Graph | list[Node], without: Collection[int] = (), required: Collection[int] = ()
+    ) -> Series:
         """Replay the tasks that have passed, except those `without`, those that conflict, and what builds on them.
 
         A step that has left the check failing waits for the step that mends it, unless it is `required`.
         """
+        self._refused = []
+        series = self._replay(nodes, without, required)
+        while series.incomplete_forms and not self.takes_stale_locks:
+            self._refused += series.incomplete_forms
+            series = self._replay(nodes, without, required)
+        return series
+
+    def _replay(self, nodes: Iterable[Node], without: Collection[int], required: Collection[int]) -> Series:
         series = Series(self.run.head)
         failing: list[Node] = []
         for node in nodes:
@@ -114,7 +132,7 @@ class Replayer:
     def _is_usable(self, form: Form) -> bool:
         if any(self.graph[n].dropped_by for n in form.against):
             return False
-        if form.stale_locks and not self.takes_stale_locks:
+        if form in self._refused:
             return False
         return self.repository.objects.git.contains(self.run.head, form.onto)
 

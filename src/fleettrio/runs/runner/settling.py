@@ -4,8 +4,7 @@ The result is another form of the patch, so the task itself never changes. One c
 the order of the series, and they share the check of its tip.
 """
 
-import msgspec
-
+from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.names import LOCK
 from fleettrio.runs.audit.trees import with_files
@@ -14,7 +13,7 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded, is_cut
 from fleettrio.runs.model import states
-from fleettrio.runs.model.excerpts import NOT_DONE, marked
+from fleettrio.runs.model.excerpts import NEEDS_PERSON, marked
 from fleettrio.runs.model.graph import Node
 from fleettrio.runs.model.patches import Form, Span
 from fleettrio.runs.model.records import UNFINISHED, Run, Settling, Task
@@ -23,6 +22,7 @@ from fleettrio.runs.wording.status import task_list
 
 _MAX_SETTLEMENTS = 4
 """Of one task between two commands. The settlement of an earlier task can make it need another."""
+_MAX_MARK = 2_000
 _MAX_TURNS = 25
 """Of one conversation, whose context must not overflow."""
 
@@ -64,11 +64,15 @@ def subject_of(replayer: Replayer, series: Series, conflict: Conflict | None) ->
         settling.conflicts = conflict.files
         return settling
 
-    if locks := sorted({path for link in series.links for form in link.forms for path in form.stale_locks}):
-        last = next(link for link in reversed(series.links) if link.pieces)
-        turn = _refit(replayer, series, last.node.n, "locks")
-        return turn and msgspec.structs.replace(turn, stale_locks=locks)
-    return None
+    if not (incomplete := series.incomplete_forms):
+        return None
+
+    last = next(link for link in reversed(series.links) if link.pieces)
+    turn = _refit(replayer, series, last.node.n, "locks")
+    assert turn is not None
+    turn.stale_locks = sorted({path for form in incomplete for path in form.stale_locks})
+    turn.regenerates += (form.of for form in incomplete)
+    return turn
 
 
 def set_locks_aside(replayer: Replayer, settling: Settling) -> bool:
@@ -85,6 +89,7 @@ def set_locks_aside(replayer: Replayer, settling: Settling) -> bool:
         form.stale_locks = sorted({*settling.stale_locks, *locks})
         form.against = earlier.against if earlier else []
         form.left = earlier.left if earlier else ""
+        form.lost = earlier.lost if earlier else []
         task.forms.append(form)
         replayer.graph.note_state(task)
     return True
@@ -100,29 +105,28 @@ def store_form(store: RunStore, repository: Repository, settling: Settling, comm
 
     with store.editing(settling.n) as task:
         earlier = next((form for form in task.forms if form.span == settling.taken), None)
-        left = "" if task.left else marked(settling.answer, NOT_DONE)  # it would only repeat the task's own mark
         form = Form(of=settling.of, span=Span(settling.origin, commit), onto=settling.onto)
         form.against = sorted({*against, *(earlier.against if earlier else ())})
-        form.left = states.all_admissions(earlier.left if earlier else "", left)
-        form.stale_locks = settling.stale_locks if settling.reason == "conflict" else []
+        form.left = states.all_admissions(
+            earlier.left if earlier else "", settling.left, _untouched(repository, settling, commit)
+        )
+        form.stale_locks = settling.stale_locks
+        form.regenerates = settling.regenerates
+        form.lost = [*dict.fromkeys((*(earlier.lost if earlier else ()), *settling.lost))]
+        task.needs_person = shorten(marked(settling.answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
         task.forms.append(form)
         task.settlements += 1
         task.settlement = settling.answer
         task.resolved = bounded(sorted({*task.resolved, *settling.conflicts}))
         task.resolution = Span(settling.given, commit)
 
-    if settling.reason == "locks":
-        _complete_forms(store, [node for node in graph if node.n in settling.before], settling.n)
 
-
-def _complete_forms(store: RunStore, nodes: list[Node], regenerator: int) -> None:
-    """The forms that omit their lock files are whole as long as the task with the regenerated ones stays."""
-    for node in nodes:
-        if any(form.stale_locks for form in node.forms):
-            with store.editing(node.n) as task:
-                for form in task.forms:
-                    form.against = [*form.against, regenerator] if form.stale_locks else form.against
-                    form.stale_locks = []
+def _untouched(repository: Repository, settling: Settling, commit: str) -> str:
+    """Name the lock files that an agent was to regenerate, and has not changed."""
+    if settling.reason != "locks":
+        return ""
+    changed = changed_files(repository.objects.git, settling.given, commit)
+    return "\n".join(f"regenerating {path}" for path in settling.stale_locks if path not in changed)
 
 
 def _refit(replayer: Replayer, series: Series, n: int, reason: str) -> Settling | None:
@@ -145,4 +149,6 @@ def _settling(replayer: Replayer, n: int, piece: Piece, before: list[int], reaso
         onto=replayer.run.head,
         before=before,
         stale_locks=piece.form.stale_locks if piece.form else [],
+        regenerates=[*piece.form.regenerates] if piece.form else [],
+        known_left=replayer.graph[n].left,
     )

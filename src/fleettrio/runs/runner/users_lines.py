@@ -1,14 +1,21 @@
 """Find where the series has undone what the user has committed since the run began."""
 
 import hashlib
+from collections.abc import Iterable
 
-from fleettrio.runs.audit.line_changes import Delta, WrongLine, delta_of, lost_lines, paths_of, returned_lines
+from fleettrio.runs.audit.line_changes import Delta, delta_of, lost_lines, paths_of, returned_lines
 from fleettrio.runs.audit.patch import as_patch
 from fleettrio.runs.audit.trees import Blobs
 from fleettrio.runs.model.graph import Graph, Node
-from fleettrio.runs.model.patches import Span, spans_of
+from fleettrio.runs.model.patches import Span, WrongLine, spans_of
 from fleettrio.runs.model.records import Hold, Run
 from fleettrio.runs.runner.series import Series
+
+
+def hold_of(n: int, lines: Iterable[WrongLine]) -> Hold:
+    ordered = sorted(lines)
+    key = hashlib.sha256(ascii([*map(tuple, ordered)]).encode()).hexdigest()
+    return Hold(n, key, as_patch((line.path, [line.sign + line.text]) for line in ordered))
 
 
 class UsersLines:
@@ -44,9 +51,8 @@ class UsersLines:
                 continue
             at_tip = delta_of(self._blobs, [Span(self._run.head, series.tip)], {line.path for line in wrong})
             sides = {"-": at_tip.removed, "+": at_tip.added}
-            if wrong := sorted(line for line in wrong if (line.path, line.text) in sides[line.sign]):
-                key = hashlib.sha256(ascii(wrong).encode()).hexdigest()
-                holds.append(Hold(link.node.n, key, as_patch((line.path, [line.sign + line.text]) for line in wrong)))
+            if wrong := [line for line in wrong if (line.path, line.text) in sides[line.sign]]:
+                holds.append(hold_of(link.node.n, wrong))
         return holds
 
     def _delta(self, paths: set[str]) -> Delta:

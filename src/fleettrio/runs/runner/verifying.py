@@ -83,7 +83,8 @@ def _queue_repair(store: RunStore, run: Run, graph: Graph, verdicts: Verdicts, r
         return False
 
     states.requeue(repair)
-    repair.after = repair.repairs = numbers
+    repair.repairs = numbers
+    repair.after = [member.n for n in numbers for member in verdicts.members(n)]
     subject = f'"{shorten(graph[numbers[0]].title, 150)}"' if len(numbers) == 1 else task_list(numbers)
     repair.title = f"Close the gaps in {subject}"
 
