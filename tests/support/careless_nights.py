@@ -65,13 +65,13 @@ class CarelessNight(RandomNight):
     def _act(self, action="", n=0):
         action = action or self._choose(self.actions)
         if action == "follow_up":
-            n = n or self.random.choice(self.store.numbers())
+            n = n or self.random.choice(self.listed())
             self.accepted["undone"].update([n] if views.detail(self.store, n).task.undone_by else ())
         if action != "accept":
             return super()._act(action, n)
-        numbers = [n] if n else self.random.choice(([], [self.random.choice(self.store.numbers())]))
+        numbers = [n] if n else self.random.choice(([], [self.random.choice(self.listed())]))
         self.note(f"operator: accept {numbers}")
-        for detail in (views.detail(self.store, each) for each in numbers or self.store.numbers()):
+        for detail in (views.detail(self.store, each) for each in numbers or self.listed()):
             for cause in detail.task.to_decide:
                 self.accepted[cause].add(detail.task.n)
             if "tests" in detail.task.to_decide:

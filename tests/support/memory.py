@@ -14,6 +14,7 @@ _INTEGRATION_IN_MEMORY = {
     "git": {"test_clone_kinds", "test_filtered_work", "test_handover", "test_likely_secrets"},
     "runs": {
         *("test_attempts", "test_branch_updates", "test_combined_history", "test_continuing", "test_decisions"),
+        "test_event_pairs",
         *("test_lost_work", "test_merged", "test_plan_file", "test_plans", "test_random_plans", "test_secrets"),
         *("test_settling", "test_stored_runs", "test_takeover", "test_usage", "test_verdicts", "test_verification"),
     },

@@ -108,6 +108,8 @@ class RandomNight:
         self.events = [self.random.choice(("act", "act", "act", "kill")) for _ in range(self.random.randint(4, 14))]
         self.answers = {}
         """By idempotency key. Like the agents, they outlive a runner."""
+        self.worker = 0
+        """The task whose agent is answering. It may be settling another."""
         self.steps = 0
         self._slots = []
         self._busy = []
@@ -123,6 +125,9 @@ class RandomNight:
     @property
     def has_check(self):
         return bool(self.options.check)
+
+    def listed(self):
+        return [n for n in self.store.numbers() if n <= MAX_TASKS]
 
     def note(self, text):
         self.log.append(text)
@@ -208,7 +213,7 @@ class RandomNight:
     def _act(self, action="", n=0):
         """Give one command, by default a random one. Return the reason if it is refused."""
         action = action or self._choose(self.actions)
-        n = n or self.random.choice([each for each in self.store.numbers() if each <= MAX_TASKS])
+        n = n or self.random.choice(self.listed())
         before = self._records()
         try:
             if action == "drop":
@@ -283,7 +288,10 @@ class RandomNight:
         def poll(key, _wait_s):
             if key not in self.answers:
                 with self._watching(is_on=False):
-                    self.answers[key] = self._answer(int(key.split("-")[1]), prompts[key], cwd)
+                    task = self.store.task(int(key.split("-")[1]))
+                    self.worker = task.n
+                    subject = task.attempt.settling.n if task.attempt.settling else task.n
+                    self.answers[key] = self._answer(subject, prompts[key], cwd)
             return self.answers[key]
 
         return SimpleNamespace(

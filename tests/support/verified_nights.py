@@ -41,7 +41,7 @@ class VerifiedNight(RandomNight):
                 (cwd / name.replace("tests/gap", "fixed.")).write_text("fixed")
             elif way == "remove":
                 (cwd / name).unlink()
-        if task.repairs and not task.is_settling:
+        if task.repairs and "This task is finished" not in prompt:
             with (cwd / "CHANGES").open("a") as changes:
                 changes.write(f"repair.{n}\n")
             return Progress(answer="Done.")
@@ -78,7 +78,8 @@ class VerifiedWork:
 
     def verifying(self, numbers):
         assert 0 < len(numbers) <= 8
-        assert not any(self.night.store.task(n).verified for n in numbers), "a task is verified twice"
+        verdicts = [views.detail(self.night.store, n).task.verified for n in numbers]
+        assert not {"done", "repaired", "doubt"}.intersection(verdicts), "a task is verified twice in one form"
 
     def ended(self):
         store = self.night.store
@@ -106,7 +107,5 @@ class VerifiedWork:
                 assert any(name.startswith(f"tests/gap{task.n}.") for name in tests)
             elif task.combined == "yes" and not task.verified:
                 stored = store.task(task.n)
-                is_fixed = any(name.startswith(f"fixed.{task.n}.") for name in files)
-                assert stored.verified != "gap" or is_fixed, f"the gap of task {task.n} is forgotten"
-                is_excused = stored.follow_ups or stored.undone_by or stored.taken_over
-                assert is_excused or task.verification.missing, f"nothing says that task {task.n} is unverified"
+                is_excused = stored.continues or task.undone_by
+                assert is_excused or "unverified" in task.to_decide, f"nothing says that task {task.n} is unverified"

@@ -57,6 +57,8 @@ class Facts:
     work: Turn | None = None
     settlement: Turn | None = None
     """The last of each."""
+    has_failed_join: bool = False
+    """Whether its agent has failed to settle its predecessors."""
 
 
 class Checker:
@@ -135,7 +137,7 @@ class Checker:
 
     def followed_up(self, n):
         self.commands += 1
-        for new in set(self.store.numbers()) - self.tasks.keys():
+        for new in set(self.night.listed()) - self.tasks.keys():
             successors = {other for other in self.tasks if n in self.behind(other)}
             self.facts[new] = Facts(after={n}, builds_on=successors, has_follow_up=True)
             for blocked in (task for task in self.tasks.values() if n in task.blocked_by):
@@ -156,11 +158,12 @@ class Checker:
         assert facts.needs <= turn.found, f"task {n} has started without its predecessors' work"
         facts.extra_turns += facts.has_passed
         assert facts.extra_turns <= 2 * self.commands, f"task {n} is settled or repeated again and again"
-        if turn.outcome != "fail":
-            self.answers |= turn.written
         if turn.is_settlement:
             facts.settlement = turn
+            self.facts[self.night.worker].has_failed_join |= turn.outcome != "pass"
             return
+        if turn.outcome != "fail":
+            self.answers |= turn.written
         # A follow-up starts again if it was given work that is no longer wanted.
         assert not facts.has_passed or facts.given & self.ever["lost"], f"task {n} is repeated after it has passed"
         facts.work = turn
@@ -223,14 +226,14 @@ class Checker:
             self.check_state(task)
             self.check_combined(task, self.tree(summary.combined.commit))
         span = f"{self.night.base}..{summary.combined.commit or self.night.base}"
-        logged = self.repo.git("log", "--first-parent", "--format=%(trailers:key=Fleettrio-Task,valueonly)", span)
-        passed = [
-            n
-            for n, task in self.tasks.items()
-            if (task.state, task.combined) in (("passed", "yes"), ("unchecked", "yes"))
-        ]
+        assert not self.repo.git("rev-list", "--merges", span)
+        logged = self.repo.git("log", "--format=%(trailers:key=Fleettrio-Task,valueonly)", span)
+        passed = [n for n, task in self.tasks.items() if task.combined == "yes"]
         assert sorted(logged.split()) == sorted(f"{summary.name}/{n}" for n in passed), "not one commit for each task"
         rest = [n for n, task in self.tasks.items() if task.state != "no-change" and task.combined not in DONE]
+        rest += [
+            n for n, task in self.tasks.items() if task.to_decide == ["unfinished"] and self.facts[n].has_follow_up
+        ]
         assert (summary.exit_code == 0) == (not rest), f"the exit code is {summary.exit_code}, and the rest is {rest}"
         objects = self.repo.git("rev-list", "--objects", self.night.base, *views.refs(self.store).values())
         assert self.answers <= set(objects.split()), "no ref leads to the work of an answer"
@@ -249,7 +252,7 @@ class Checker:
             case "check-failed":
                 is_earned = not self.passes(tree)
             case "failed":
-                is_earned = facts.work.outcome in ("fail", "no-change")
+                is_earned = facts.has_failed_join or facts.work.outcome in ("fail", "no-change")
             case "cancelled":
                 is_earned = self.was_stopped or self.behind(n) & (self.ever["dropped"] | self.ever["cancelled"])
             case _:
