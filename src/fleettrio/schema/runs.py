@@ -29,6 +29,7 @@ __all__ = (
     "DownloadRun",
     "EarlierWork",
     "ExtraOptions",
+    "GapFile",
     "GapTests",
     "GitRules",
     "ListRuns",
@@ -164,13 +165,21 @@ class GitRules(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     settings: dict[Line, Line] = {}
 
 
+class GapFile(msgspec.Struct, forbid_unknown_fields=True):
+    """A file of a verifier's tests."""
+
+    path: bytes
+    is_executable: bool
+    contents: bytes
+
+
 class GapTests(msgspec.Struct, forbid_unknown_fields=True):
     """The failing tests with which a verifier has shown the gaps of a task."""
 
     lines: list[str]
     """What follows `gap:` in each of its lines."""
-    files: list[tuple[bytes, str, bytes]] = []
-    """The path, mode and contents of each file. Empty if they are too large to carry to another run."""
+    files: list[GapFile] = []
+    """Empty if they are too large to carry to another run."""
 
 
 class EarlierWork(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

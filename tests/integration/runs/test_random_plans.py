@@ -246,7 +246,8 @@ class Checker:
         assert task.state in GOOD or not facts.has_passed or self.has_lost_work(n), f"task {n} has lost its success"
         match task.state:
             case "passed" | "unchecked":
-                is_earned = self.passes(tree) and facts.work.written <= tree
+                has_failed_follow_up = facts.has_follow_up and task.decision == "unfinished"
+                is_earned = self.passes(tree) and (facts.work.written <= tree or has_failed_follow_up)
             case "no-change":
                 is_earned = self.passes(facts.work.found) and not facts.work.written
             case "check-failed":

@@ -18,6 +18,5 @@ def describe_position(position: Position) -> str:
     if not position.behind:
         return f"it does not stand on {branch}"
 
-    effect = "" if position.conflicts is None else "; they merge without a conflict"
-    effect = f"; they conflict in {name_list(position.conflicts)}" if position.conflicts else effect
+    effect = f"; they conflict in {name_list(position.conflicts)}" if position.conflicts else ""
     return f"it lacks {counted(position.behind, 'commit')} of {branch}{effect}"

@@ -203,8 +203,10 @@ def show_review(
     session.line.clear()
     for warning in warnings:
         warn(warning)
+    for task in (task for task in view.tasks if task.saved_in and task.n in accepted):
+        note(f"task {task.n} may overwrite your ignored files, which have copies in {task.saved_in}")
     if as_json:
-        print_json(as_document(view, *details) | {"behind": assessment.position.behind})
+        print_json(as_document(view, *details) | {"behind": assessment.position.behind, "advice": assessment.advice})
     elif markdown:
         _print_markdown(view, details, assessment)
     elif details:

@@ -14,7 +14,7 @@ from fleettrio.cli.runs.usage import describe_use
 from fleettrio.cli.runs.view import changed_lines, print_quoted
 from fleettrio.runs.laptop.assessing import Assessment
 from fleettrio.runs.wording.decisions import Decision, lists_of
-from fleettrio.runs.wording.remarks import diff_size, matters_of, remarks_of
+from fleettrio.runs.wording.remarks import diff_size, remarks_of
 from fleettrio.runs.wording.status import ranges, status_of, task_list, verdict_of
 from fleettrio.runs.wording.verification import coverage_of
 from fleettrio.schema.runs import RunTask, RunView
@@ -91,7 +91,7 @@ def _print_list(heading: str, decisions: list[Decision], option: tuple[str, ...]
 
 def _print_answers(view: RunView, option: tuple[str, ...], *, is_open: bool) -> None:
     print("add --again TEXT to have an agent correct a task, or --drop to leave it out")
-    if any(task.combined in ("yes", None) and matters_of(task) for task in view.tasks):
+    if any(task.to_decide or (task.overwrites and not task.saved_in) for task in view.tasks):
         echo(f"add --accept to take a task as it is; to accept all: {command_line('review', *option, '--accept')}")
     failed = (
         task for task in view.tasks if task.state in ("failed", "cancelled") and not (task.combined or task.is_update)

@@ -107,6 +107,13 @@ def returned_lines(theirs: Delta, own: Delta, result: Delta) -> list[WrongLine]:
     return found
 
 
+def invented_lines(theirs: Delta, own: Delta, result: Delta) -> list[WrongLine]:
+    """Return the lines that `result` adds with a word that neither side has written or replaced."""
+    places = (*theirs.added, *own.added, *result.removed)
+    known = {word for _, line in places for word in _WORD.findall(line)}
+    return [WrongLine(path, "+", line) for path, line in result.added if not known.issuperset(_WORD.findall(line))]
+
+
 class _Blends:
     """Tells whether a line has become a part of the lines that `result` has written in its place."""
 

@@ -12,12 +12,12 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.records import Claim, RunError, Task
 from fleettrio.runs.model.verification import gaps_of
-from fleettrio.schema.runs import GapTests, RunRequest
+from fleettrio.schema.runs import GapFile, GapTests, RunRequest
 from fleettrio.wire.tree_paths import is_tree_path
 
 _MAX_BYTES = 128 * 1024
 _MAX_PATCH = 4_000
-_MODES = ("100644", "100755")
+_PLAIN, _EXECUTABLE = "100644", "100755"
 
 
 def gap_tests(store: RunStore, verification: Task, n: int) -> GapTests:
@@ -32,12 +32,12 @@ def gap_tests(store: RunStore, verification: Task, n: int) -> GapTests:
     paths = NewTests(objects, *span).only([claim.test for claim in gaps], [claim.test for claim in verification.claims])
     room = _MAX_BYTES
     for one in objects.git.changes("diff-tree", *span):
-        if one.path in paths and one.mode in _MODES:
+        if one.path in paths and one.mode in (_PLAIN, _EXECUTABLE):
             contents = io.BytesIO()
             if not objects.git.copy("cat-file", "blob", one.new, into=contents, limit=room):
                 return GapTests(found.lines)
             room -= contents.tell()
-            found.files.append((os.fsencode(one.path), one.mode, contents.getvalue()))
+            found.files.append(GapFile(os.fsencode(one.path), one.mode == _EXECUTABLE, contents.getvalue()))
     return found
 
 
@@ -63,10 +63,10 @@ def adopt_gaps(store: RunStore, request: RunRequest, numbers: list[int]) -> None
 
 def _commit_of(repository: Repository, base: str, gaps: GapTests) -> str:
     entries = []
-    for name, mode, contents in gaps.files:
-        path = os.fsdecode(name)
-        if mode not in _MODES or not is_tree_path(escaped(path)):
+    for file in gaps.files:
+        path = os.fsdecode(file.path)
+        if not is_tree_path(escaped(path)):
             raise RunError("malformed", f"{escaped(path)[:200]} cannot be the test of a gap", "reword its task")
-        blob = repository.objects.git("hash-object", "-w", "--stdin", data=os.fsdecode(contents))
-        entries.append(f"{mode} {blob}\t{path}")
+        blob = repository.objects.git("hash-object", "-w", "--stdin", data=os.fsdecode(file.contents))
+        entries.append(f"{_EXECUTABLE if file.is_executable else _PLAIN} {blob}\t{path}")
     return derive(repository.objects, base, terminated(entries), "Add the verifier's failing tests") if entries else ""

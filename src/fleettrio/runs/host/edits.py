@@ -14,6 +14,7 @@ from fleettrio.runs.host.losses import describe_losses, standing_of
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.verdicts import describe_undecided_gaps
 from fleettrio.runs.model import follow_ups
+from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.judge import Judgement
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Run, RunError, Task
 from fleettrio.runs.model.states import all_admissions
@@ -62,7 +63,7 @@ def accept(store: RunStore, numbers: list[int]) -> str:
             lines.append(f"task {task.n} is accepted{rest}")
 
     if not run.is_over:
-        lines.append("the run has not finished, so a decision that it has yet to find needs another --accept")
+        lines.append("the run has not finished; if it finds a further decision, that needs another --accept")
     return "\n".join(lines)
 
 
@@ -81,7 +82,7 @@ def follow_up(store: RunStore, first: int, text: str, key: str, others: Iterable
                     numbers[n] = _queue_follow_up(store, judgement, store.task(n), text, keys[n])
             for n in new:
                 _require_unblocked(n, store.task(numbers[n]))
-    later = "later work has built on task {}, so its follow-up is the new task {}"
+    later = "the follow-up of task {} is the new task {}, which starts from all the combined work"
     return "\n".join(f"task {n} continues" if number == n else later.format(n, number) for n, number in numbers.items())
 
 
@@ -138,12 +139,14 @@ def _what_is_open(store: RunStore, judgement: Judgement, n: int) -> str:
 
 
 def _later_task(store: RunStore, judgement: Judgement, step: Task, key: str) -> Task:
-    """Return a task that starts from all the combined work. What its step blocks waits for it."""
+    """Return a task that starts from all the combined work. The later steps that have no work yet wait for it."""
     _, graph, evidence, _ = judgement.case
     number = next_number(store, 1)
-    for node in (node for node in graph if step.n in node.blocked_by and step.n in node.after):
-        with store.editing(node.n) as blocked:
-            blocked.after.append(number)
+    for node in graph.descendants(step.n):
+        has_work = node.has_passed_work or node.state in ("working", "checking") or graph.builders(node.n)
+        if not (has_work or node.is_own or node.continues):
+            with store.editing(node.n) as later:
+                later.after.append(number)
 
     successors = [node for node in graph.builders(step.n) if not node.is_own]
     combinable = [node for node in successors if node.combined not in follow_ups.LEFT_OUT]
@@ -192,17 +195,26 @@ def merged_error(n: int) -> RunError:
 
 
 def _spare_follow_ups(store: RunStore, numbers: list[int]) -> list[int]:
-    """Return tasks and all that builds on them, except the follow-ups of other steps, which now come before those."""
+    """Return tasks and all that cannot do without them. What only came after one of them now comes after the rest."""
     graph = store.graph()
     gone = dict.fromkeys(numbers)
     for node in graph.descendants(*numbers):
-        if not node.continues or node.continues in gone:
+        if not gone.keys().isdisjoint(_needs(graph, node)):
             gone[node.n] = None
-        else:
-            others = (each.n for each in graph if graph.builds_on(node.n, each.n) and not each.dropped_by)
+        elif not gone.keys().isdisjoint(node.after):
+            others = [each.n for each in graph.ancestors(node.n) if not (each.dropped_by or each.n in gone)]
             with store.editing(node.n) as task:
-                task.after = graph.furthest([each for each in others if each not in gone])
+                task.after = graph.furthest(others)
     return [*gone]
+
+
+def _needs(graph: Graph, node: Node) -> list[int]:
+    """A follow-up needs only its step, and no step needs a follow-up. A repair needs all that it has completed."""
+    if node.continues:
+        return [node.continues]
+    if node.repairs:
+        return node.after
+    return [graph.family(n)[0] for n in node.after]
 
 
 def stop(store: RunStore) -> int:

@@ -33,9 +33,16 @@ def add_tasks(store: RunStore, request: RunRequest) -> list[int]:
             else:  # the file does not say which ticked items come before a ticked one
                 before = [] if ticked.isdisjoint(item.after) else [graph[each] for each in graph[n].after]
                 kept = {node.n for node in before if node.key in ticked and not node.dropped_by}
-                kept.update(each for each in graph[n].after if graph[each].continues in after)
+                kept.update(each for each in graph[n].after if _is_follow_up_of(graph, each, after))
                 _relink(store, n, sorted(kept.union(after)))
     return added
+
+
+def _is_follow_up_of(graph: Graph, n: int, numbers: list[int]) -> bool:
+    """Return whether a task is a follow-up of one of these, or of a step that they build on."""
+    step = graph[n].continues
+    known = (each for each in numbers if each in graph)
+    return bool(step) and any(each == step or graph.builds_on(each, step) for each in known)
 
 
 def has_used_order(graph: Graph, node: Node) -> bool:

@@ -117,7 +117,8 @@ def _requests_of(run: Run, task: Task, open_kinds: list[str]) -> list[Part]:
 
 
 def _part(run: Run, task: Task, patch: Patch, n: int, follow_ups: list[str]) -> Part:
-    is_combined = task.combined == "yes" and patch.fate != "reverted"
+    is_present = task.combined == "yes" or (task.state == "no-change" and not task.combined)
+    is_combined = is_present and patch.fate != "reverted"
     has_passed = task.state in (*SUCCEEDED, "no-change") or task.combined == "yes"
     return Part(
         n=n,

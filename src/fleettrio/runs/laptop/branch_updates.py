@@ -93,12 +93,15 @@ def _position(
     known = present(repo, filter(None, (head, tip)))
     work = [each for each in position.parts if each.part.commit and each.part.state == "succeeded"]
     combined = {standing for part, standing in work if part.final == tip}
-    has_all = combined == {"merged"} or (tip in known and git.contains(commit, tip or ""))
+    # A follow-up that takes a merged task out again leaves a tip that the branch has had before.
+    has_tip = tip in known and git.contains(commit, tip or "") and "absent" not in combined
+    has_all = has_tip or combined == {"merged"}
     if tip and has_all and not position.dropped:
         return position._replace(standing="merged")
 
     has_head = head in known and git.contains(commit, head)
-    if commit == head or (has_head and tip in known and git.contains(tip or "", commit)):
+    has_first_commits = has_head and tip in known and git.contains(tip or "", commit)
+    if commit == head or (has_first_commits and commit != tip):
         return position
     if not tip and run.state == "finished" and all(standing == "merged" for _, standing in work):
         return position  # there is nothing to replay

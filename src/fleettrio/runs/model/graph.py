@@ -60,7 +60,8 @@ class Node(msgspec.Struct, kw_only=True):
     @property
     def is_present(self) -> bool:
         """Whether the combined work has all that it has done, which may be nothing."""
-        return not self.dropped_by and (self.combined == "yes" or self.state == "no-change")
+        has_nothing = self.state == "no-change" and not self.combined
+        return not self.dropped_by and (self.combined == "yes" or has_nothing)
 
     @property
     def has_passed_work(self) -> bool:
@@ -101,6 +102,9 @@ class Graph:
 
     def __getitem__(self, n: int) -> Node:
         return self._nodes[n]
+
+    def __contains__(self, n: int) -> bool:
+        return n in self._nodes
 
     def __iter__(self) -> Iterator[Node]:
         return (self[n] for n in self._ancestors)

@@ -196,10 +196,11 @@ def _has_result(node: Node) -> bool:
 
 def _is_answered(case: Case, matter: Matter) -> bool:
     """Return whether the combined work has a follow-up, as a task of its own, whose prompt has shown a matter."""
-    for n in case.graph.family(matter.n):
-        follow_up = case.graph[n]
-        has_restored = matter.kind != "undone" or follow_up.combined == "yes"
-        if n > matter.n and follow_up.is_present and has_restored and matter.key in follow_up.answers_for:
+    step = case.graph[matter.n]
+    for follow_up in map(case.graph.__getitem__, case.graph.family(step.n)):
+        was_shown = follow_up.n > step.n and matter.key in follow_up.answers_for
+        has_restored = not set(follow_up.files).isdisjoint(step.files)
+        if was_shown and follow_up.is_present and (matter.kind != "undone" or has_restored):
             return True
     return False
 

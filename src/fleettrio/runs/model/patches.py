@@ -53,7 +53,7 @@ class Form(msgspec.Struct, kw_only=True, omit_defaults=True):
     regenerates: list[Span] = []
     """The `of` of the forms whose lock files it has regenerated."""
     lost: list[WrongLine] = []
-    """The lines of either side that its agent has removed."""
+    """The lines of either side that its agent has removed, and those with which it has weakened the task's tests."""
     left: str = ""
     """What its agent has admitted to be not done."""
 

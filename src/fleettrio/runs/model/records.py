@@ -141,8 +141,10 @@ class Footing(msgspec.Struct, kw_only=True):
     """The user's commit below it."""
     basis: str = ""
     """As `Graph.basis` was at that time."""
+    carried: Span | None = None
+    """The task's earlier work, if that conflicts with `origin`."""
     unresolved: str = ""
-    """The files as the agent found them, if the task's earlier work had a conflict."""
+    """The files as the agent then found them."""
     is_late: bool = False
     """Whether it has the work of all other tasks, and therefore comes after them."""
 

@@ -32,7 +32,7 @@ from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.checking import audit, check_attempt, examine_in
 from fleettrio.runs.runner.gap_tests import reproduce
 from fleettrio.runs.runner.journals import collect, journal_of
-from fleettrio.runs.runner.lost_work import Losses, lost_in_repair, lost_in_settlement
+from fleettrio.runs.runner.lost_work import Losses, lost_in_own_merge, lost_in_repair, lost_in_settlement
 from fleettrio.runs.runner.results import replace_result
 from fleettrio.runs.runner.settling import store_form
 from fleettrio.runs.runner.starts import Start, find_start
@@ -320,8 +320,7 @@ class Slot:
 
         git = self._repository.objects.git
         has_changes = bool(changed_files(git, task.footing.origin, snapshot.commit))
-        may_have_lost = task.repairs and not snapshot.unclean
-        lost = lost_in_repair(git, self._store.graph(), task, snapshot.commit) if may_have_lost else ""
+        lost = "" if snapshot.unclean else self._lost_work(task, snapshot.commit)
         with self._store.editing(task.n) as stored:
             for label, commit in snapshot.side.items():  # a repair may delete it
                 stored.keep(label, commit)
@@ -335,11 +334,17 @@ class Slot:
                 remembers=self._remembers,
             )
 
+    def _lost_work(self, task: Task, commit: str) -> str:
+        git = self._repository.objects.git
+        if task.repairs:
+            return lost_in_repair(git, self._store.graph(), task, commit)
+        return lost_in_own_merge(git, task, task.footing.carried, commit) if task.footing.carried else ""
+
     def _take_settlement(self, task: Task, settling: Settling, snapshot: Snapshot) -> None:
         losses = Losses()
         if not snapshot.unclean:
-            git = self._repository.objects.git
-            losses = lost_in_settlement(git, self._store.run(), self._store.graph(), settling, snapshot.commit)
+            objects = self._repository.objects
+            losses = lost_in_settlement(objects, self._store.run(), self._store.graph(), settling, snapshot.commit)
         lost_work, wrong_lines = (text and self.worktree.checkout.mask(text) for text in (losses.work, losses.lines))
 
         with self._store.transaction():

@@ -8,6 +8,7 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded, combined_branch
 from fleettrio.runs.model.graph import Graph, Node
+from fleettrio.runs.model.patches import Span
 from fleettrio.runs.model.records import SUCCEEDED, Run, Task
 from fleettrio.runs.runner.combined_checks import Checks, Outdated
 from fleettrio.runs.runner.concluding import gather_evidence
@@ -190,7 +191,18 @@ def _search(replayer: Replayer, checks: Checks, *, may_pause: bool) -> tuple[Ser
 
 
 def _changing(series: Series) -> list[list[Link]]:
-    return [unit for unit in series.units if unit[-1].commit != unit[0].parent]
+    """Return the runs of commits that can be checked by themselves. One with an outdated lock file cannot."""
+    groups: list[list[Link]] = []
+    stale: set[Span] = set()
+    for unit in series.units:
+        if stale:
+            groups[-1] += unit
+        else:
+            groups.append([*unit])
+        for form in (form for link in unit for form in link.forms):
+            stale |= {form.of} if form.stale_locks else set()
+            stale.difference_update(form.regenerates)
+    return [group for group in groups if group[-1].commit != group[0].parent]
 
 
 def _is_broken(run: Run, base: Verdict) -> bool:

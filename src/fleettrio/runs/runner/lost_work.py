@@ -5,19 +5,31 @@ from typing import NamedTuple
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import escaped
-from fleettrio.runs.audit.line_changes import delta_of, lost_lines, paths_of, returned_lines, whole_blobs
+from fleettrio.runs.audit.line_changes import (
+    delta_of,
+    invented_lines,
+    lost_lines,
+    paths_of,
+    returned_lines,
+    whole_blobs,
+)
+from fleettrio.runs.audit.names import is_test
 from fleettrio.runs.audit.remains import prefetch, remains
 from fleettrio.runs.audit.resolution import discarded
 from fleettrio.runs.audit.trees import Blobs, blobs_of
 from fleettrio.runs.git.command import Git
 from fleettrio.runs.git.comparison import changed_files
+from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.host.views import is_cut
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.patches import Patch, Span, WrongLine
 from fleettrio.runs.model.records import Hold, Run, Settling, Task
+from fleettrio.runs.model.verification import answered_count
+from fleettrio.runs.runner.checking import examine_in
 from fleettrio.runs.runner.series import Link, Series
 from fleettrio.runs.runner.users_lines import UsersLines, hold_of
 
+_WEAKENED = "The strength of the task's tests, through these lines:"
 _MAX_LOSS = 500
 _MAX_STORED = 200
 _MAX_LINES = 40
@@ -33,11 +45,14 @@ class Losses(NamedTuple):
 
     @property
     def lines(self) -> str:
-        return "\n".join((*_described(self.users_lines, "the operator"), *_described(self.task_lines, "a task")))
+        return "\n".join(
+            (*_described(self.users_lines, "the operator"), *_described(self.task_lines, "a task", _WEAKENED))
+        )
 
 
-def lost_in_settlement(git: Git, run: Run, graph: Graph, settling: Settling, commit: str) -> Losses:
+def lost_in_settlement(objects: Objects, run: Run, graph: Graph, settling: Settling, commit: str) -> Losses:
     """Find what a settlement has lost in `commit`."""
+    git = objects.git
     node = graph[settling.n]
     result = Span(settling.origin, commit)
     with whole_blobs(git) as blobs:
@@ -52,6 +67,12 @@ def lost_in_settlement(git: Git, run: Run, graph: Graph, settling: Settling, com
     returned = returned_lines(theirs, ours, applied)
     lost = lost_lines(theirs, ours, applied) + lost_lines(ours, theirs, from_own_side)
 
+    # No earlier commit has the task's own tests, so no trial of the series would miss them.
+    own_tests = {path for path, _ in ours.added if is_test(path)}
+    if invented := [line for line in invented_lines(theirs, ours, applied) if line.path in own_tests]:
+        weakened = examine_in(run, objects, settling.taken.end, commit).counted
+        lost += (line for line in invented if line.path in weakened)
+
     with blobs_of(git) as blobs:
         losses = _lost_tasks(blobs, map(graph.__getitem__, settling.before), settling.given, commit)
         own = settling.taken.start, settling.taken.end
@@ -64,7 +85,7 @@ def lost_in_settlement(git: Git, run: Run, graph: Graph, settling: Settling, com
                 losses.append(f"One side of a conflict in {path}:\n{shorten(text, _MAX_LOSS)}")
 
     losses += _described([line for line in returned if line not in users], "other work")
-    task_lines = [WrongLine(escaped(line.path), "-", escaped(line.text)) for line in lost if line not in users]
+    task_lines = [WrongLine(escaped(line.path), line.sign, escaped(line.text)) for line in lost if line not in users]
     return Losses("\n".join(losses), users, task_lines[:_MAX_STORED])
 
 
@@ -75,10 +96,23 @@ def lost_by_forms(blobs: Blobs, series: Series) -> list[Hold]:
         if not (lost := {line for form in link.forms for line in form.lost}):
             continue
         since = delta_of(blobs, [Span(link.commit, series.tip)])
-        restored = {(escaped(path), escaped(text)) for path, text in since.added}
-        if lost := {line for line in lost if (line.path, line.text) not in restored}:
+        sides = (("-", since.added), ("+", since.removed))
+        undone = {WrongLine(escaped(path), sign, escaped(text)) for sign, places in sides for path, text in places}
+        if lost := lost - undone:
             holds.append(hold_of(link.node.n, lost))
     return holds
+
+
+def lost_in_own_merge(git: Git, task: Task, carried: Span, commit: str) -> str:
+    """Describe what a task has undone of other work, when it got its earlier work as a conflict with that."""
+    result = Span(task.footing.origin, commit)
+    with whole_blobs(git) as blobs:
+        theirs = delta_of(blobs, [Span(carried.start, result.start)], paths_of(git, [result, carried]))
+        deltas = theirs, delta_of(blobs, [carried]), delta_of(blobs, [result])
+
+    may_choose_side = len(task.follow_ups) > answered_count(task)  # the operator has asked for this turn
+    lost = [] if may_choose_side else lost_lines(*deltas)
+    return "\n".join(_described([*lost, *returned_lines(*deltas)], "other work"))
 
 
 def lost_in_repair(git: Git, graph: Graph, repair: Task, commit: str) -> str:
@@ -149,8 +183,11 @@ def _is_users(side: str, users: list[WrongLine]) -> bool:
     return known.issuperset(lines)
 
 
-def _described(lines: Sequence[WrongLine], author: str) -> Iterator[str]:
-    headings = {"-": f"These lines, which {author} has added:", "+": f"The removal of these lines by {author}:"}
+def _described(lines: Sequence[WrongLine], author: str, added: str = "") -> Iterator[str]:
+    headings = {
+        "-": f"These lines, which {author} has added:",
+        "+": added or f"The removal of these lines by {author}:",
+    }
     for sign, heading in headings.items():
         if shown := [escaped(f"{line.path}: {line.text}") for line in lines if line.sign == sign][:_MAX_LINES]:
             yield "\n".join((heading, *(shorten(line, _MAX_LOSS) for line in shown)))

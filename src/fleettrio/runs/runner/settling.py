@@ -71,7 +71,7 @@ def subject_of(replayer: Replayer, series: Series, conflict: Conflict | None) ->
     turn = _refit(replayer, series, last.node.n, "locks")
     assert turn is not None
     turn.stale_locks = sorted({path for form in incomplete for path in form.stale_locks})
-    turn.regenerates += (form.of for form in incomplete)
+    turn.regenerates += (turn.of, *(form.of for form in incomplete))
     return turn
 
 

@@ -107,6 +107,7 @@ def _start_on_others(replayer: Replayer, task: Task, briefing: Briefing) -> Star
         tree, conflicts = repository.replayed(commit, carried.start, carried.end)
         if conflicts:
             footing.origin = footing.start = repository.grafted(commit, carried.start)
+            footing.carried = carried
             return Start(footing.origin, footing, briefing, carried.end)
         commit = repository.objects.commit(tree, [commit], "The verifier's tests" if task.repairs else "Earlier work")
     return Start(_with_gap_tests(replayer, task, commit), footing, briefing)

@@ -91,7 +91,8 @@ def _why_left_out(task: RunTask, view: RunView) -> str:
     if task.combined == "conflict":
         return conflict_of(task) or "conflicts with other work"
     if task.combined == "breaks-check":
-        return "the check fails together with the other work"
+        has_update = view.summary.head not in ("", view.summary.base)
+        return "the check fails together with the other tasks" + (", or with your newer commits" if has_update else "")
     if task.state == "failed" and task.reason != "unfinished":
         return _FAILURES.get(task.reason) or (f"failed ({one_line(task.reason, 40)})" if task.reason else "failed")
     if task.state != "check-failed" or task.combined:

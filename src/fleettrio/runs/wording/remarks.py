@@ -40,7 +40,7 @@ def matters_of(task: RunTask) -> list[str]:
     applies = {
         f"held: it {', and '.join(tests)}": "tests" in task.to_decide,
         "held: it undoes these lines of your commits, or of a settled task": "lines" in task.to_decide,
-        f"held: your disk ignores case, so {name_list(task.collisions)} would replace another file": task.collisions,
+        f"held: your disk ignores case, so {name_list(task.collisions)} must be renamed or dropped": task.collisions,
         f"held: merging it overwrites your ignored {name_list(task.overwrites)}": task.overwrites and not task.saved_in,
         f"undone: {undoing}": "undone" in task.to_decide,
         "unfinished: its agent " + ("has left a part undone" if task.commit else "changed nothing"): (
