@@ -97,7 +97,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 @click.option(
     "--settle/--no-settle",
     default=True,
-    help="Have an agent merge each task that conflicts with others or breaks their check (default: on).",
+    help="Have an agent adapt each task that conflicts with other work or breaks its check (default: on).",
 )
 @click.option("--on", "host", metavar="HOST", callback=not_blank, help="A host that you manage (default: this one).")
 @click.option(

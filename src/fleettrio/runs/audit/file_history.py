@@ -140,7 +140,34 @@ class FileHistory:
             # What has replaced a kept hunk's lines stays. A test that was added, and then removed, must return.
             if not (is_removed_addition or any(each.is_kept for each in replaced)):
                 undone |= replaced
+        return self._version(undone)
 
+    def before(self, later: Iterable[Hunk]) -> list[bytes]:
+        """Return the version before these hunks, which are in order, with the kept ones that fit into it."""
+        hunks = [*later]
+        undone = set(hunks)
+        for at, hunk in enumerate(hunks):
+            if hunk.is_kept and self._fits(hunk, undone, set(hunks[at:])):
+                undone.remove(hunk)
+        return self._version(undone)
+
+    def _fits(self, hunk: Hunk, undone: set[Hunk], future: set[Hunk]) -> bool:
+        """Return whether a hunk changes a remaining line, or adds lines that need no undone hunk before it."""
+        if removed := [line for line in hunk.removed if line.text.strip()]:
+            return any(line.adder not in undone for line in removed)
+        if not hunk.added:
+            return False
+
+        above = self._lines[: self._lines.index(hunk.added[0])]
+        seen = (line for line in reversed(above) if line.adder not in future and line.remover in (None, *future))
+        neighbour = next((line for line in seen if line.text.strip()), None)
+        if neighbour and neighbour.adder in undone:
+            return False
+
+        missing = _words(line.text for each in undone - future for line in each.added) - _words(self._version(undone))
+        return missing.isdisjoint(_words(line.text for line in hunk.added))
+
+    def _version(self, undone: set[Hunk]) -> list[bytes]:
         present = (line for line in self._lines if line.adder not in undone)
         return [line.text for line in present if not line.remover or line.remover in undone]
 
@@ -153,6 +180,10 @@ def _differences(old: list[bytes], new: list[bytes]) -> Iterator[tuple[int, int,
     for tag, start, end, new_start, new_end in difflib.SequenceMatcher(None, old, new).get_opcodes():
         if tag != "equal":
             yield first + start, first + end, new[new_start:new_end]
+
+
+def _words(lines: Iterable[bytes]) -> set[bytes]:
+    return set(re.findall(rb"\w+", b" ".join(lines)))
 
 
 def _equal_count(old: list[bytes], new: list[bytes]) -> int:

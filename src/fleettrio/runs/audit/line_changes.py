@@ -16,6 +16,7 @@ from fleettrio.runs.model.patches import Span, WrongLine
 _MAX_BYTES = 16 * 2**20
 """A larger file counts as one line."""
 _WORD = re.compile(r"\w+|[<>=!+*/&|%^-]+")
+_COMMENT = re.compile(r"#|//|/\*|--|<!--")
 _EXISTS = "(the file "
 _EXECUTABLE = "(the executable bit)"
 _ABSENT = "000000"
@@ -121,19 +122,36 @@ class _Blends:
         self._their_words = theirs.net_words()
         self._own_words = own.net_words()
         self._result_words = result.net_words()
-        self._written = [set(_WORD.findall(line)) for _, line in result.added]
+        self._written = {line: set(_WORD.findall(line)) for _, line in result.added}
+        self._known = {line for delta in (theirs, own) for _, line in (*delta.added, *delta.removed)}
 
     def has(self, line: str) -> bool:
         if line.startswith(_EXISTS):  # its lines decide, since the file may have been renamed
             return True
 
-        words = set(_WORD.findall(line))
-        if any(map(self._is_lost, words)):
+        is_commented_out = any(_COMMENT.match(other) and line in other for other in self._written)
+        if is_commented_out and not _COMMENT.match(line):
             return False
 
-        staying = {word for word in words if not self._is_replaced(word)}
-        successors = (other for other in self._written if 2 * len(staying & other) >= len(staying))
-        return any(not any(map(self._has_returned, other - words)) for other in successors)
+        words = set(_WORD.findall(line))
+        return any(self._is_successor(other, words) for other in self._written)
+
+    def _is_successor(self, line: str, old_words: set[str]) -> bool:
+        words = self._written[line]
+        lost = set(filter(self._is_lost, old_words))
+        if line not in self._known:
+            # A new line needs only once a word that both sides add, and may have a third number for their two.
+            lost -= {word for word in lost if self._own_words[word] > 0 and self._their_words[word] > 0}
+            if any(map(self._is_new_number, words)):
+                lost -= set(filter(str.isdigit, lost))
+        if lost or any(map(self._has_returned, words - old_words)):
+            return False
+
+        staying = {word for word in old_words if not self._is_replaced(word)}
+        return 2 * len(staying & words) >= len(staying)
+
+    def _is_new_number(self, word: str) -> bool:
+        return word.isdigit() and not (self._own_words[word] or self._their_words[word])
 
     def _is_replaced(self, word: str) -> bool:
         """Return whether the task itself removes a word, as when it renames a function."""

@@ -1,6 +1,8 @@
 """Compare two versions of a file of tests in any language, by each line and the lines that it is indented under."""
 
+import ast
 import re
+import warnings
 from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -69,6 +71,29 @@ def is_restyled(before: str, after: str) -> bool:
         return [line.strip() for line in bare.split("\n") if line.strip()]
 
     return code(before) == code(after)
+
+
+def is_same_python(before: str, after: str) -> bool:
+    """Return whether only the layout, the comments and the order of adjacent imports differ."""
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            return _statements(before) == _statements(after)
+    except SyntaxError, ValueError, RecursionError, MemoryError:
+        return False
+
+
+def _statements(text: str) -> list[str | dict[str, str]]:
+    """Return the statements of a module. Adjacent imports become the source of each name that they bind."""
+    found: list[str | dict[str, str]] = []
+    imports: dict[str, str] = {}
+    for node in ast.parse(text).body:
+        if isinstance(node, ast.Import | ast.ImportFrom) and node.names[0].name != "*":
+            source = f"{node.level} {node.module}" if isinstance(node, ast.ImportFrom) else ""
+            imports |= {each.asname or each.name: f"{source} {each.name}" for each in node.names}
+        else:
+            found += (imports, ast.dump(node))
+            imports = {}
+    return [*found, imports]
 
 
 def uncommented(text: str) -> str:

@@ -12,7 +12,14 @@ import msgspec
 
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.names import BUILD, CI, MANIFEST, configures, is_source, is_test, is_test_case, stem
-from fleettrio.runs.audit.outline import inline_tests, is_restyled, only_adds_blocks, uncommented, weakened
+from fleettrio.runs.audit.outline import (
+    inline_tests,
+    is_restyled,
+    is_same_python,
+    only_adds_blocks,
+    uncommented,
+    weakened,
+)
 from fleettrio.runs.audit.patch import excerpt
 from fleettrio.runs.audit.recipe import INSTALLS, Recipe, steps
 from fleettrio.runs.audit.settings import build_changes, conftest_hooks, manifest_settings
@@ -90,9 +97,19 @@ def _may_affect_tests(blobs: Blobs, change: Change) -> bool:
     if change.status != "M":
         return change.status != "A"
     before, after = blobs.text(change.old), blobs.text(change.new)
-    if before is None or after is None or _can_be_copied(change) or not is_source(change.path):
+    if before is None or after is None:
+        return True
+    if _is_reformatted(change, before, after):
+        return False
+    if _can_be_copied(change) or not is_source(change.path):
         return True
     return not only_adds_blocks(uncommented(before), uncommented(after))
+
+
+def _is_reformatted(change: Change, before: str, after: str) -> bool:
+    """Only a file of test cases qualifies, since the layout of a test's data may matter."""
+    is_python_case = change.path.endswith(".py") and is_test_case(change.path)
+    return is_python_case and change.mode == change.old_mode and is_same_python(before, after)
 
 
 def _can_be_copied(change: Change) -> bool:
@@ -183,8 +200,9 @@ class _Task:
         restorable = True
         if path in self._old.parts or path in self._new.parts or MANIFEST.search(path):
             check = self._settings_changes(path, before or "", after or "")
-            shadows = path in self._new.parts or path.endswith("tox.ini")
-            restorable = change.status == "A" and shadows and bool(check)
+            shadows = change.status == "A" and path in self._new.parts
+            # The program needs nothing from a tox.ini, so a trial can restore all of it.
+            restorable = bool(check) and (shadows or path.endswith("tox.ini"))
         elif self._defines_check(change):
             check = self._script_changes(change, before, after)
             restorable = bool(check) and INSTALLS.findall(before or "") == INSTALLS.findall(after or "")
@@ -193,8 +211,8 @@ class _Task:
             if posixpath.basename(path) == "conftest.py":
                 check = self._differences(conftest_hooks(before or ""), conftest_hooks(after or ""))
         else:
-            restorable = False
             tests, check = self._mixed_changes(change, before or "", after or "")
+            restorable = bool(tests) and path.endswith(_PROSE)  # restoring a document undoes none of the program
         if tests:
             self.tests[path] = tests
         if check:
@@ -245,6 +263,8 @@ class _Task:
         if before is None or after is None:
             return set(_WHOLE)
         if _LIKE_C.search(change.path) and is_restyled(before, after):
+            return set()
+        if _is_reformatted(change, before, after):
             return set()
         if is_source(change.path) or before.startswith("#!"):
             return weakened(uncommented(before), uncommented(after))

@@ -20,7 +20,17 @@ from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.graph import Node
 from fleettrio.runs.model.judge import Judgement
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, UNSTARTED, Hold, Run, Task
-from fleettrio.schema.runs import MAX_TASKS, AttemptView, Combined, RunSummary, RunTask, RunView, TaskDetail, Usage
+from fleettrio.schema.runs import (
+    MAX_TASKS,
+    AttemptView,
+    Combined,
+    RunSummary,
+    RunTask,
+    RunView,
+    TaskDetail,
+    Usage,
+    Verification,
+)
 
 UNREADABLE = "unreadable"
 _LISTED_ANSWER = 8_000
@@ -232,18 +242,27 @@ def detail(store: RunStore, n: int, room: int = MAX_BODY_BYTES) -> TaskDetail:
         settlement=shorten(task.settlement, _LISTED_ANSWER) if task.is_settled or task.combined in LEFT_OUT else "",
         merge_changes=repository.diff(resolution.start, resolution.end, _MERGE_BYTES) if resolution else "",
     )
-    if verification and (shown := row.verification) and shown.lines:
-        found.repair_answer = shorten(last_answer(verification), _LISTED_ANSWER) if shown.repaired_by else ""
-        failure = verification.history and shown.repair_failure not in ("", "dropped", "disputed")
-        found.repair_output = (verification.attempt.detail or verification.output)[-_HELD_LINES:] if failure else ""
-        patches = dict.fromkeys(claim.patch for claim in verification.claims if claim.n == n)
-        repair = shown.repair and repository.diff(shown.repair.origin, shown.repair.commit, _MERGE_BYTES)
-        found.verification_changes = repair or shorten("".join(patches), _MERGE_BYTES)
+    if verification and row.verification and row.verification.lines:
+        _add_verification(found, row.verification, verification, repository)
+
     answers = [answer.encode() for answer in answers_of(task)]
     share = max(_MIN_ANSWER_BYTES, (room - len(msgspec.msgpack.encode(found))) // len(answers) - 16)
     for answer in answers:
         found.answers.append((answer if len(answer) <= share else cut_answer(answer, share, _TOO_LONG)).decode())
     return found
+
+
+def _add_verification(found: TaskDetail, shown: Verification, verification: Task, repository: Repository) -> None:
+    if shown.repaired_by:
+        found.repair_answer = shorten(last_answer(verification), _LISTED_ANSWER)
+    if verification.history and shown.repair_failure not in ("", "dropped", "disputed"):
+        found.repair_output = (verification.attempt.detail or verification.output)[-_HELD_LINES:]
+
+    if shown.repair:
+        found.verification_changes = repository.diff(shown.repair.origin, shown.repair.commit, _MERGE_BYTES)
+    else:
+        patches = dict.fromkeys(claim.patch for claim in verification.claims if claim.n == found.task.n)
+        found.verification_changes = shorten("".join(patches), _MERGE_BYTES)
 
 
 def _cause(task: Task) -> str:

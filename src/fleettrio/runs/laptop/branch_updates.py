@@ -89,25 +89,26 @@ def _position(
         position = position._replace(parts=parts, rest=frozenset(wanted - progress.closed(results)))
 
     git = git_of(repo)
-    head, tip = run.head or run.base, run.combined.commit
+    head, tip = run.head or run.base, run.combined.commit or ""
     known = present(repo, filter(None, (head, tip)))
     work = [each for each in position.parts if each.part.commit and each.part.state == "succeeded"]
     combined = {standing for part, standing in work if part.final == tip}
+
     # A follow-up that takes a merged task out again leaves a tip that the branch has had before.
-    has_tip = tip in known and git.contains(commit, tip or "") and "absent" not in combined
-    has_all = has_tip or combined == {"merged"}
-    if tip and has_all and not position.dropped:
+    has_tip = tip in known and git.contains(commit, tip) and "absent" not in combined
+    if (has_tip or combined == {"merged"}) and not position.dropped:
         return position._replace(standing="merged")
 
-    has_head = head in known and git.contains(commit, head)
-    has_first_commits = has_head and tip in known and git.contains(tip or "", commit)
-    if commit == head or (has_first_commits and commit != tip):
+    if commit == head:
         return position
-    if not tip and run.state == "finished" and all(standing == "merged" for _, standing in work):
-        return position  # there is nothing to replay
+    if head not in known:
+        return position._replace(standing="moved")
 
-    newest = tip if tip in known else head
-    return _moved(repo, position, head, newest) if head in known and newest else position._replace(standing="moved")
+    is_within_series = tip in known and commit != tip and git.contains(commit, head) and git.contains(tip, commit)
+    has_nothing_to_replay = not tip and run.state == "finished" and all(standing == "merged" for _, standing in work)
+    if is_within_series or has_nothing_to_replay:
+        return position
+    return _moved(repo, position, head, tip if tip in known else head)
 
 
 def _moved(repo: ScratchRepository, position: Position, head: str, newest: str) -> Position:

@@ -65,7 +65,8 @@ def lost_in_settlement(objects: Objects, run: Run, graph: Graph, settling: Settl
 
     # A conflict shows the lines that the other side has removed, such as a dropped task's, like the task's own.
     returned = returned_lines(theirs, ours, applied)
-    lost = lost_lines(theirs, ours, applied) + lost_lines(ours, theirs, from_own_side)
+    own_lost = lost_lines(ours, theirs, from_own_side)
+    lost = lost_lines(theirs, ours, applied) + own_lost
 
     # No earlier commit has the task's own tests, so no trial of the series would miss them.
     own_tests = {path for path, _ in ours.added if is_test(path)}
@@ -76,7 +77,8 @@ def lost_in_settlement(objects: Objects, run: Run, graph: Graph, settling: Settl
     with blobs_of(git) as blobs:
         losses = _lost_tasks(blobs, map(graph.__getitem__, settling.before), settling.given, commit)
         own = settling.taken.start, settling.taken.end
-        if remains(blobs, *own, settling.given) and not remains(blobs, *own, commit):
+        is_adapted = bool(ours.added and applied.added) and not own_lost
+        if not is_adapted and remains(blobs, *own, settling.given) and not remains(blobs, *own, commit):
             losses.append(f"All changes of the task {node.title!r}.")
 
         sides = discarded(blobs, settling.given, settling.conflicts, commit) if settling.conflicts else ()

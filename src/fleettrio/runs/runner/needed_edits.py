@@ -67,7 +67,7 @@ class EditSearch:
             return holds
 
         # Each hold changes the trials of the earlier commits.
-        failing = (each for each in reversed(suspects) if not self._passes_with(self._as_found(each), checks))
+        failing = (each for each in reversed(suspects) if not self._passes_as_found(each, checks))
         return holds + [self._hold(each) for each in failing]
 
     # --- what each commit has changed
@@ -177,6 +177,21 @@ class EditSearch:
         entries = [f"{one.mode} {one.new}\t{path}" for path, one in self._created.items() if path not in pinned]
         entries += (self._entry(path, doubted[path]) for path in pinned)
         return self._passes_with(self._with_entries(self._run.head, entries), checks)
+
+    def _passes_as_found(self, suspect: _Suspect, checks: Checks) -> bool:
+        """Both trials have each line that a task has found, unless a kept edit has changed it. Either one suffices."""
+        return any(self._passes_with(tests(suspect), checks) for tests in (self._as_found, self._without_later_tests))
+
+    def _without_later_tests(self, suspect: _Suspect) -> str:
+        """Like `_as_found`, but without what later commits have added, which may need the task's imports or helpers."""
+        first = self._places[suspect.task.n]
+        entries = []
+        for path in self._pinned(first):
+            history = self._histories[path]
+            later = [hunk for hunk in history.hunks if self._places[hunk.n] >= first]
+            later.sort(key=lambda hunk: self._places[hunk.n])  # an acceptance may have split a hunk
+            entries.append(entry_of(self._objects.git, path, history.before(later), "0" * len(self._tip)))
+        return self._with_entries(suspect.link.parent, entries)
 
     def _as_found(self, suspect: _Suspect) -> str:
         """Return a commit with the tests that a task has found, and with the kept edits that came later."""

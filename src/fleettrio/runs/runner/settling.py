@@ -67,10 +67,15 @@ def subject_of(replayer: Replayer, series: Series, conflict: Conflict | None) ->
     if not (incomplete := series.incomplete_forms):
         return None
 
-    last = next(link for link in reversed(series.links) if link.pieces)
+    # The last task that changes those files regenerates them, so that the later ones can be checked by themselves.
+    locks = {path for form in incomplete for path in form.stale_locks}
+    links = (link for link in reversed(series.links) if link.pieces)
+    last = next(
+        link for link in links if locks.intersection(link.node.files) or any(form in incomplete for form in link.forms)
+    )
     turn = _refit(replayer, series, last.node.n, "locks")
     assert turn is not None
-    turn.stale_locks = sorted({path for form in incomplete for path in form.stale_locks})
+    turn.stale_locks = sorted(locks)
     turn.regenerates += (turn.of, *(form.of for form in incomplete))
     return turn
 
