@@ -143,7 +143,7 @@ class _Blends:
             # A new line needs only once a word that both sides add, and may have a third number for their two.
             lost -= {word for word in lost if self._own_words[word] > 0 and self._their_words[word] > 0}
             if any(map(self._is_new_number, words)):
-                lost -= set(filter(str.isdigit, lost))
+                lost = {word for word in lost if not word.isdigit()}
         if lost or any(map(self._has_returned, words - old_words)):
             return False
 

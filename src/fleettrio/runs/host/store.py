@@ -6,6 +6,7 @@ It has a rollback journal, so that it can be read on a full disk, and erased tex
 import contextlib
 import errno
 import os
+import secrets
 import shutil
 import sqlite3
 import threading
@@ -39,6 +40,10 @@ _PRAGMAS = (*SQLITE_DURABILITY, "PRAGMA synchronous = EXTRA", "PRAGMA secure_del
 MIN_FREE_BYTES = 16 * 2**20
 _RESERVE_BYTES = 2**20
 """Is released on a full disk, so that the run can still be stopped and can say why it waits."""
+
+
+_last_judgement: dict[tuple[Path, int], Judgement] = {}
+"""By the run's folder, and the random mark that each change leaves in its database."""
 
 
 def run_folders(runs_dir: Path) -> list[Path]:
@@ -77,6 +82,7 @@ class RunStore:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self._open: dict[int, sqlite3.Connection] = {}
+        self._writing: set[int] = set()
 
     def create(self, run: Run) -> None:
         (self.folder / DATABASE).touch(0o600)
@@ -112,12 +118,17 @@ class RunStore:
                     self._migrate(database)
 
                 self._open[thread] = database
+                if writes:
+                    self._writing.add(thread)
                 yield database
+                if writes and database.total_changes:  # the header is written anyway, so this mark costs nothing
+                    database.execute(f"PRAGMA application_id = {secrets.randbelow(2**31 - 1) + 1}")
                 database.execute("COMMIT" if commits else "ROLLBACK")
         except (sqlite3.Error, msgspec.DecodeError) as error:
             raise RunError("store", f"cannot use {path}: {error}", "check that host's disk and free space") from None
         finally:
             self._open.pop(thread, None)
+            self._writing.discard(thread)
 
     def _migrate(self, database: sqlite3.Connection) -> None:
         database.execute(_EVIDENCE)
@@ -162,8 +173,19 @@ class RunStore:
             return msgspec.json.decode(rows[0][0], type=Evidence) if rows else Evidence()
 
     def judgement(self) -> Judgement:
-        with self.transaction(writes=False):
-            return judge(self.run(), self.graph(), self.evidence())
+        """Judge the run as it is now. The result may be shared, so change it only inside a transaction that writes."""
+        with self.transaction(writes=False) as database:
+            # A review asks once for each task, and would otherwise read all tasks each time.
+            version = (self.folder, database.execute("PRAGMA application_id").fetchone()[0])
+            is_stored = threading.get_ident() not in self._writing and not database.total_changes
+            if is_stored and (known := _last_judgement.get(version)):
+                return known
+
+            judgement = judge(self.run(), self.graph(), self.evidence())
+            if is_stored:
+                _last_judgement.clear()
+                _last_judgement[version] = judgement
+            return judgement
 
     def put_evidence(self, evidence: Evidence) -> None:
         with self.transaction():

@@ -15,7 +15,7 @@ from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.laptop.merged import git_of, is_on_own_branch
 from fleettrio.runs.laptop.progress import Judged, progress_since
 from fleettrio.runs.model.follow_ups import LEFT_OUT
-from fleettrio.runs.model.judge import Standing
+from fleettrio.runs.model.judge import BranchState
 from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import Part, PreparedRun, PrepareRun, RunResults, RunSummary, RunView, UpdateRun
 
@@ -26,7 +26,7 @@ _MAX_NAMED = 5
 class Position(NamedTuple):
     """Where the branch is for which a run's work is meant."""
 
-    standing: Standing = "unknown"
+    standing: BranchState = "unknown"
     branch: str = ""
     commit: str = ""
     is_checked_out: bool = True
@@ -56,7 +56,7 @@ def _is_dropped(part: Part) -> bool:
 
 def current_branch(repo: ScratchRepository, run_name: str = "") -> str:
     """Return the branch that is checked out, or "" unless it is one of the caller's own."""
-    return escaped(repo.query("symbolic-ref", "--short", "HEAD")) if is_on_own_branch(repo, run_name) else ""
+    return escaped(current_ref(repo).removeprefix(_HEADS)) if is_on_own_branch(repo, run_name) else ""
 
 
 def position_of(repo: ScratchRepository, run: RunSummary, results: RunResults | None) -> Position:

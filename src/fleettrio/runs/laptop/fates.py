@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple
 
 from fleettrio.runs.git.command import Change
 from fleettrio.runs.laptop.blob_diffs import Diffs
-from fleettrio.runs.laptop.file_history import History, Version, read_patches, read_renames
+from fleettrio.runs.laptop.later_commits import History, Version, read_patches, read_renames
 from fleettrio.runs.laptop.places import Edit, Lookup, Mark
 
 Fate = Literal["kept", "removed", "missing"]

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from fleettrio.git.projects.branches import current_ref
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.git.command import Git, GitError
-from fleettrio.runs.laptop import verdicts
+from fleettrio.runs.laptop import arrivals
+from fleettrio.runs.laptop.arrivals import Arrivals, Combination, FetchedPart
 from fleettrio.runs.laptop.blob_diffs import diffs_of
 from fleettrio.runs.laptop.fates import Head
 from fleettrio.runs.laptop.results import recorded_results
-from fleettrio.runs.laptop.verdicts import Judge, Piece, Series
 from fleettrio.schema.runs import Part, RunResults
 
-Standing = verdicts.Standing
+Standing = arrivals.Standing
 
 
 def git_of(repo: ScratchRepository) -> Git:
@@ -41,7 +41,7 @@ def standings(repo: ScratchRepository, results: RunResults, head: str = "") -> l
     One that a later run has removed stays merged, as long as that run is.
     """
     head = head or repo.head
-    series = Series(results.summary.base, results.head, results.summary.combined.commit or "")
+    series = Combination(results.summary.base, results.head, results.summary.combined.commit or "")
     at_commit = functools.cache(lambda commit: _standings(repo, commit, series, results.parts))
     found = at_commit(head)
     if "reverted" in found:
@@ -67,10 +67,10 @@ def has_work_of(repo: ScratchRepository, tip: str) -> bool:
 
 def _has(repo: ScratchRepository, head: str, origin: str, commit: str) -> bool:
     whole = Part(n=0, key="", state="succeeded", origin=origin, commit=commit)
-    return _standings(repo, head, Series(origin, origin, ""), [whole]) == ["merged"]
+    return _standings(repo, head, Combination(origin, origin, ""), [whole]) == ["merged"]
 
 
-def _standings(repo: ScratchRepository, head: str, series: Series, parts: Sequence[Part]) -> list[Standing]:
+def _standings(repo: ScratchRepository, head: str, series: Combination, parts: Sequence[Part]) -> list[Standing]:
     fetched: dict[str, str] = {}
     if head not in ("", series.base):
         names = {name for part in parts for name in (part.commit, part.final, *part.carriers) if name}
@@ -78,20 +78,20 @@ def _standings(repo: ScratchRepository, head: str, series: Series, parts: Sequen
     return list(_judge(repo, head, series, *(_piece_of(part, fetched) for part in parts)))
 
 
-def _piece_of(part: Part, fetched: dict[str, str]) -> Piece:
+def _piece_of(part: Part, fetched: dict[str, str]) -> FetchedPart:
     carriers = tuple(fetched[name] for name in part.carriers if name in fetched)
     commit, final = (fetched.get(name or "", "") for name in (part.commit, part.final))
     needs_no_change = not part.commit and part.state == "no-change"
-    return Piece(part.origin or "", commit, final, carriers, tuple(part.after), needs_no_change)
+    return FetchedPart(part.origin or "", commit, final, carriers, tuple(part.after), needs_no_change)
 
 
 @functools.lru_cache  # a command asks more than once, and commits never change
-def _judge(repo: ScratchRepository, head: str, series: Series, *pieces: Piece) -> Sequence[Standing]:
+def _judge(repo: ScratchRepository, head: str, series: Combination, *pieces: FetchedPart) -> Sequence[Standing]:
     git = git_of(repo)
     gained: set[str] = set()
     if any(piece.commit or piece.carriers for piece in pieces):
         with contextlib.suppress(GitError):  # the clone may lack the base
             gained = set(git("rev-list", head, f"^{series.base}", "--").split())
     with diffs_of(git) as diffs:
-        judge = Judge(Head(diffs, head, series.base, gained), series, pieces)
+        judge = Arrivals(Head(diffs, head, series.base, gained), series, pieces)
         return judge.standings(has_series=functools.cache(lambda: _has(repo, head, series.start, series.tip)))

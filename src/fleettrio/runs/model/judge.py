@@ -207,7 +207,7 @@ def _is_answered(case: Case, matter: Matter) -> bool:
 
 # --- the user's branch
 
-Standing = Literal["unknown", "gone", "below", "moved", "merged"]
+BranchState = Literal["unknown", "gone", "below", "moved", "merged"]
 """Where the user's branch is. `below` means that merging the combined work is a fast-forward."""
 
 Advice = Literal["", "decide", "choose-branch", "update", "merge", "merged"]
@@ -221,7 +221,7 @@ class Outcome(NamedTuple):
     advice: Advice
 
 
-def judge_branch(run: RunSummary, standing: Standing, *, overwrites_files: bool) -> Outcome:
+def judge_branch(run: RunSummary, standing: BranchState, *, overwrites_files: bool) -> Outcome:
     """Add the questions that only the user's clone can answer to the host's judgement."""
     # Is the series directly on the user's branch, or already merged?
     is_misplaced = standing in ("gone", "moved")
@@ -233,7 +233,7 @@ def judge_branch(run: RunSummary, standing: Standing, *, overwrites_files: bool)
     return Outcome(exit_code, is_held, _advice(run, standing, is_held=is_held))
 
 
-def _advice(run: RunSummary, standing: Standing, *, is_held: bool) -> Advice:
+def _advice(run: RunSummary, standing: BranchState, *, is_held: bool) -> Advice:
     if run.state != "finished":
         return ""
     if standing == "merged":

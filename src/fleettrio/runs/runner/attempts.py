@@ -24,8 +24,8 @@ from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_d
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model import states
 from fleettrio.runs.model.patches import Span
-from fleettrio.runs.model.prompts import Briefing, first_prompt, settlement_prompt
-from fleettrio.runs.model.records import Attempt, Findings, Run, RunError, Settling, Step, Task, now_ms
+from fleettrio.runs.model.prompts import Briefing, first_prompt
+from fleettrio.runs.model.records import Attempt, Findings, RunError, Settling, Step, Task, now_ms
 from fleettrio.runs.model.rights import is_confined, permit_of, reserved_window
 from fleettrio.runs.runner.agents import Agent, AgentError, Progress
 from fleettrio.runs.runner.availability import Availability, Obstacle
@@ -35,7 +35,7 @@ from fleettrio.runs.runner.journals import collect, journal_of
 from fleettrio.runs.runner.lost_work import Losses, lost_in_own_merge, lost_in_repair, lost_in_settlement
 from fleettrio.runs.runner.results import replace_result
 from fleettrio.runs.runner.settling import store_form
-from fleettrio.runs.runner.starts import Start, find_start
+from fleettrio.runs.runner.starts import Start, apply_start, find_start
 from fleettrio.runs.runner.turns import Turn
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 from fleettrio.schema.runs import MAX_TASKS, RunAgent
@@ -226,7 +226,7 @@ class Slot:
         self.worktree.checkout.prepared()  # a client's start can change files too
         processes = attempt.processes if has_agent else self.agent.processes()
         with self._store.editing(task.n) as stored:
-            prompt = self._apply(start, merge, stored, run)
+            prompt = apply_start(self._store, start, merge, stored, run)
             if not has_agent:
                 stored.attempt.journal_read = 0
                 stored.attempt.settings = settings_digests(self.profile, os.environ)
@@ -236,25 +236,6 @@ class Slot:
             stored.attempt.free_bytes = free_bytes(self._store.folder)
             stored.attempt.opening = "" if self._remembers else prompt
             return states.tell(stored, prompt)
-
-    def _apply(self, start: Start, merge: tuple[str, list[str]] | None, task: Task, run: Run) -> str:
-        """Record a start in its task, and return the prompt. `merge` has the files with their markers, if any."""
-        given, conflicts = merge or ("", [])
-        attempt = task.attempt
-        if settling := start.settling:
-            settling.given = given
-            settling.conflicts = conflicts
-            attempt.settling = settling
-            if task.settles and settling.n not in task.settles:
-                task.settles.append(settling.n)
-            return settlement_prompt(task, self._store.task(settling.n), settling, run, start.briefing)
-
-        task.footing = start.footing
-        task.footing.unresolved = given or task.footing.unresolved
-        task.resolved = bounded(sorted({*task.resolved, *conflicts}))
-        attempt.is_unproven = start.is_unproven
-        attempt.may_leave_failing = start.briefing.has_successors and not task.fallback
-        return first_prompt(task, run, start.briefing._replace(conflicts=conflicts if merge else None))
 
     def _set_up(self, task: Task, start: Start, *, has_setup: bool, warm: bool) -> Verdict:
         self.worktree.reset(start.commit, start.merge, warm=warm, has_commands=has_setup)

@@ -6,9 +6,10 @@ from fleettrio.runs.model.states import all_admissions
 from fleettrio.runs.model.verification import gaps_of
 from fleettrio.runs.runner.combined_checks import Checks
 from fleettrio.runs.runner.gap_tests import closes_gap
-from fleettrio.runs.runner.lost_work import lost_by_forms, undone_tasks
+from fleettrio.runs.runner.lost_work import lost_by_forms
 from fleettrio.runs.runner.needed_edits import EditSearch
 from fleettrio.runs.runner.series import Replayer, Series
+from fleettrio.runs.runner.undone import undone_tasks
 from fleettrio.runs.runner.users_lines import UsersLines
 
 

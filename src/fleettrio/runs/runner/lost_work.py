@@ -1,4 +1,4 @@
-"""Find the work that a settlement, a repair or any later task has removed."""
+"""Find the work that an agent has removed in a settlement, a repair or a merge."""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -22,11 +22,11 @@ from fleettrio.runs.git.comparison import changed_files
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.host.views import is_cut
 from fleettrio.runs.model.graph import Graph, Node
-from fleettrio.runs.model.patches import Patch, Span, WrongLine
+from fleettrio.runs.model.patches import Span, WrongLine
 from fleettrio.runs.model.records import Hold, Run, Settling, Task
 from fleettrio.runs.model.verification import answered_count
 from fleettrio.runs.runner.checking import examine_in
-from fleettrio.runs.runner.series import Link, Series
+from fleettrio.runs.runner.series import Series
 from fleettrio.runs.runner.users_lines import UsersLines, hold_of
 
 _WEAKENED = "The strength of the task's tests, through these lines:"
@@ -57,28 +57,18 @@ def lost_in_settlement(objects: Objects, run: Run, graph: Graph, settling: Settl
     result = Span(settling.origin, commit)
     with whole_blobs(git) as blobs:
         users = UsersLines(blobs, run, graph).wrong_in(node, result)
-
-        paths = paths_of(git, [result, settling.taken])
-        theirs = delta_of(blobs, [Span(settling.taken.start, settling.origin)], paths)
-        ours, applied = delta_of(blobs, [settling.taken]), delta_of(blobs, [result])
-        from_own_side = delta_of(blobs, [Span(settling.taken.end, commit)], paths)
-
-    # A conflict shows the lines that the other side has removed, such as a dropped task's, like the task's own.
-    returned = returned_lines(theirs, ours, applied)
-    own_lost = lost_lines(ours, theirs, from_own_side)
-    lost = lost_lines(theirs, ours, applied) + own_lost
+        lines = _compare(blobs, settling, commit, paths_of(git, [result, settling.taken]))
+        if lines.lost or lines.invented:  # it may only follow what the other side has renamed in another file
+            lines = _compare(blobs, settling, commit, None)
 
     # No earlier commit has the task's own tests, so no trial of the series would miss them.
-    own_tests = {path for path, _ in ours.added if is_test(path)}
-    if invented := [line for line in invented_lines(theirs, ours, applied) if line.path in own_tests]:
-        weakened = examine_in(run, objects, settling.taken.end, commit).counted
-        lost += (line for line in invented if line.path in weakened)
+    weakened = examine_in(run, objects, settling.taken.end, commit).counted if lines.invented else []
+    wrong = [*lines.lost, *(line for line in lines.invented if line.path in weakened)]
 
     with blobs_of(git) as blobs:
         losses = _lost_tasks(blobs, map(graph.__getitem__, settling.before), settling.given, commit)
         own = settling.taken.start, settling.taken.end
-        is_adapted = bool(ours.added and applied.added) and not own_lost
-        if not is_adapted and remains(blobs, *own, settling.given) and not remains(blobs, *own, commit):
+        if not lines.is_adapted and remains(blobs, *own, settling.given) and not remains(blobs, *own, commit):
             losses.append(f"All changes of the task {node.title!r}.")
 
         sides = discarded(blobs, settling.given, settling.conflicts, commit) if settling.conflicts else ()
@@ -86,9 +76,37 @@ def lost_in_settlement(objects: Objects, run: Run, graph: Graph, settling: Settl
             if not _is_users(text, users):
                 losses.append(f"One side of a conflict in {path}:\n{shorten(text, _MAX_LOSS)}")
 
-    losses += _described([line for line in returned if line not in users], "other work")
-    task_lines = [WrongLine(escaped(line.path), line.sign, escaped(line.text)) for line in lost if line not in users]
+    losses += _described([line for line in lines.returned if line not in users], "other work")
+    task_lines = [WrongLine(escaped(line.path), line.sign, escaped(line.text)) for line in wrong if line not in users]
     return Losses("\n".join(losses), users, task_lines[:_MAX_STORED])
+
+
+class _Lines(NamedTuple):
+    """How a settlement differs from the sum of its two sides."""
+
+    lost: list[WrongLine]
+    returned: list[WrongLine]
+    """A conflict shows the lines that the other side has removed, such as a dropped task's, like the task's own."""
+    invented: list[WrongLine]
+    """In the task's own tests."""
+    is_adapted: bool
+    """Whether each line that the task adds is there, even if it is reworded."""
+
+
+def _compare(blobs: Blobs, settling: Settling, commit: str, paths: set[str] | None) -> _Lines:
+    """Compare a settlement with the task, and with what the other side has done to `paths`, or to all files."""
+    theirs = delta_of(blobs, [Span(settling.taken.start, settling.origin)], paths)
+    own = delta_of(blobs, [settling.taken])
+    result = delta_of(blobs, [Span(settling.origin, commit)])
+    own_lost = lost_lines(own, theirs, delta_of(blobs, [Span(settling.taken.end, commit)], paths))
+
+    own_tests = {path for path, _ in own.added if is_test(path)}
+    return _Lines(
+        lost=lost_lines(theirs, own, result) + own_lost,
+        returned=returned_lines(theirs, own, result),
+        invented=[line for line in invented_lines(theirs, own, result) if line.path in own_tests],
+        is_adapted=bool(own.added and result.added) and not own_lost,
+    )
 
 
 def lost_by_forms(blobs: Blobs, series: Series) -> list[Hold]:
@@ -122,44 +140,6 @@ def lost_in_repair(git: Git, graph: Graph, repair: Task, commit: str) -> str:
     others = (node for node in graph if node.combined == "yes" and node.n not in repair.repairs)
     with blobs_of(git) as blobs:
         return "\n".join(_lost_tasks(blobs, others, repair.footing.origin, commit))
-
-
-def undone_tasks(git: Git, run: Run, graph: Graph, series: Series) -> dict[int, int]:
-    """Return the tasks of which the tip lacks a patch, each with the task that has removed it. The user is 0."""
-    links = series.links
-    changed = [paths_of(git, [link.span]) for link in links]
-    last_change = {path: at for at, paths in enumerate(changed) for path in paths}
-    undone = {}
-    with blobs_of(git) as blobs:
-        for at, link in enumerate(links):
-            node = link.node
-            if node.is_own:  # the tests of its gaps tell whether a repair is still there
-                continue
-            if any(patch.fate == "reverted" for patch in node.patches):
-                undone[node.n] = 0
-                continue
-
-            has_untouched_file = any(last_change[path] == at for path in changed[at])
-            if has_untouched_file and len(node.patches) == 1:  # spare git the usual case
-                continue
-            is_merged = all(patch.fate for patch in node.patches)
-            had_it, later = (run.head, links) if is_merged else (link.commit, links[at + 1 :])
-            remover = _remover(blobs, node, had_it, later)
-            if remover and not (remover.n in graph.family(node.n) or node.n in remover.repairs):
-                undone[node.n] = remover.n
-    return undone
-
-
-def _remover(blobs: Blobs, node: Node, had_it: str, later: list[Link]) -> Node | None:
-    """Return the first of the later tasks that has left nothing of a patch, unless the last has some of it."""
-
-    def has(patch: Patch, commit: str) -> bool:
-        return remains(blobs, patch.start, patch.end, commit)
-
-    for patch in node.patches if later else ():
-        if not has(patch, later[-1].commit) and has(patch, had_it):
-            return next(link.node for link in later if not has(patch, link.commit))
-    return None
 
 
 def _lost_tasks(blobs: Blobs, nodes: Iterable[Node], before: str, after: str) -> list[str]:

@@ -1,4 +1,14 @@
-"""Decide with which files an attempt starts, and what its model must know about the other tasks."""
+"""Decide with which files an attempt starts, and what its model must know about the other tasks.
+
+| The task | Starts from |
+|---|---|
+| Is taken over | The failing work |
+| Has a follow-up, and its own commit is up to date | That commit |
+| Is a repair, a follow-up with its own number, or a follow-up of work that is left out | A replay of all tasks |
+| Is any other | A replay of its predecessors |
+
+Each conflict in a replay that the task depends on is settled first, in a turn of its own.
+"""
 
 import itertools
 from collections.abc import Callable
@@ -10,12 +20,13 @@ from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.host.views import bounded
 from fleettrio.runs.model.answers import last_answer
 from fleettrio.runs.model.follow_ups import LEFT_OUT
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.patches import Span, spans_of
-from fleettrio.runs.model.prompts import Briefing, Predecessor
-from fleettrio.runs.model.records import SUCCEEDED, Footing, Settling, Task
+from fleettrio.runs.model.prompts import Briefing, Predecessor, first_prompt, settlement_prompt
+from fleettrio.runs.model.records import SUCCEEDED, Footing, Run, Settling, Task
 from fleettrio.runs.model.verification import Verdicts
 from fleettrio.runs.runner.gap_tests import tests_of_gaps, with_failing_tests
 from fleettrio.runs.runner.series import Replayer
@@ -57,6 +68,26 @@ def find_start(store: RunStore, repository: Repository, task: Task, mask: Callab
             return found
         if not set_locks_aside(replayer, found):
             return _start_of_settlement(replayer, task, found)
+
+
+def apply_start(store: RunStore, start: Start, merge: tuple[str, list[str]] | None, task: Task, run: Run) -> str:
+    """Record a start in its task, and return the prompt. `merge` has the files with their markers, if any."""
+    given, conflicts = merge or ("", [])
+    attempt = task.attempt
+    if settling := start.settling:
+        settling.given = given
+        settling.conflicts = conflicts
+        attempt.settling = settling
+        if task.settles and settling.n not in task.settles:
+            task.settles.append(settling.n)
+        return settlement_prompt(task, store.task(settling.n), settling, run, start.briefing)
+
+    task.footing = start.footing
+    task.footing.unresolved = given or task.footing.unresolved
+    task.resolved = bounded(sorted({*task.resolved, *conflicts}))
+    attempt.is_unproven = start.is_unproven
+    attempt.may_leave_failing = start.briefing.has_successors and not task.fallback
+    return first_prompt(task, run, start.briefing._replace(conflicts=conflicts if merge else None))
 
 
 def _start_of_settlement(replayer: Replayer, task: Task, settling: Settling) -> Start:

@@ -21,7 +21,7 @@ _Key = tuple[str, str, bool]
 _ARRIVED_PER_MISSING = 9
 
 
-class Series(NamedTuple):
+class Combination(NamedTuple):
     """The combined work, which leads from the user's commit `start` to `tip`. The run began at `base`."""
 
     base: str
@@ -29,7 +29,7 @@ class Series(NamedTuple):
     tip: str
 
 
-class Piece(NamedTuple):
+class FetchedPart(NamedTuple):
     """A `Part`, with only those commits that the clone has."""
 
     origin: str
@@ -40,10 +40,10 @@ class Piece(NamedTuple):
     needs_no_change: bool
 
 
-class Judge:
+class Arrivals:
     """Judges the parts of one run, which it knows by their positions."""
 
-    def __init__(self, head: Head, series: Series, pieces: Sequence[Piece]) -> None:
+    def __init__(self, head: Head, series: Combination, pieces: Sequence[FetchedPart]) -> None:
         self._head = head
         self._series = series
         self._pieces = pieces
@@ -200,7 +200,7 @@ class Judge:
         return verdict
 
 
-def _chains_of(pieces: Sequence[Piece], base: str) -> list[set[int] | None]:
+def _chains_of(pieces: Sequence[FetchedPart], base: str) -> list[set[int] | None]:
     """Return the parts whose commits lead from the base to each part's origin. None means that it may have any."""
     by_commit: dict[str, set[int]] = {base: set()}
     chains = []
