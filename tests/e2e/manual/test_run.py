@@ -45,12 +45,13 @@ WORK = {
     "Add the export command.": "cp writer.py command.py",
     "Export every week.": "cp command.py schedule.py",
 }
-prompt = sys.stdin.read().partition("An earlier attempt at this task")[0]
+prompt = sys.stdin.read()
 if "Verify work that" in prompt:
     for n, text in re.findall(r"=== Task (\\d+) ===\\n(.*)", prompt):
         has_gap = "Fix the parser." in text and not os.system("echo test > test_empty.py")
         print(f"Task {n}:", "gap: test_empty: it still crashes on an empty file" if has_gap else "done")
     sys.exit()
+prompt = prompt.partition("An earlier attempt at this task")[0]
 own = prompt.partition("Do only your own task")[0]
 commands = [LATER[text] for text in LATER if text in prompt] + [WORK[text] for text in WORK if text in own]
 os.system(commands[0] if commands else "true")
