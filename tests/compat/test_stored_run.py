@@ -15,7 +15,7 @@ from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import LATEST, each_of, restart_with, since, version_of
 from tests.support.e2e.machines import machine
 from tests.support.e2e.teams import new_project
-from tests.support.runs import CHECK, PROFILE, await_run, changed, review, run, shown
+from tests.support.runs import CHECK, PROFILE, VERIFIED, VERIFIER, await_run, changed, review, run, shown
 
 
 def states(report):
@@ -101,6 +101,38 @@ def test_unfinished_plan_keeps_its_order_and_options(released, current, tmp_path
         assert changed(repo, "main", report["combined"]["branch"]) == ["a", "b", "c"]
         view = shown(host, repo)
         assert (view.summary.id, view.options, view.extra) == (stored.summary.id, stored.options, stored.extra)
+
+
+@since("0.7")
+def test_a_settlement_a_repair_and_a_follow_up_that_are_at_work_outlast_an_upgrade(released, current, tmp_path):
+    def held(name):
+        return f"touch {tmp_path}/in-{name}; until test -e {tmp_path}/go; do sleep 0.2; done"
+
+    settled, repaired, followed = (new_project(tmp_path / name) for name in "abc")
+    repaired.commit(0, "lead", tests__app_sh="grep -qx v1 src/app.py\n")
+    rivals = ["DO: echo x > s", f"DO: echo y > s MERGE: {held('settlement')}; grep -x '[xy]' s | sort -o s"]
+    flawed = (
+        f"ONCE: {tmp_path}/once DO: touch a; if test -e tests/test_fixed.sh; then {held('repair')}; touch fixed; fi"
+    )
+    with Fleet(None, "desk", more=PROFILE + VERIFIER, env={"PYTHONPATH": str(released)}) as fleet:
+        host = fleet["desk"]
+        try:
+            assert run(host, settled, rivals).code == run(host, repaired, [flawed], *VERIFIED).code == 0
+            assert run(host, followed, ["DO: touch a"], "--attempts", "1", "--wait").code == 0
+            host.cli("review", "1", "--again", f"DO: {held('follow-up')}; reply --failed; exit", cwd=followed.folder)
+            wait_until("all three are under way", lambda: len([*tmp_path.glob("in-*")]) == 3, 300)
+            restart_with(host, current)
+        finally:
+            (tmp_path / "go").touch()
+
+        code, report = review(host, settled, "--wait")
+        assert (code, report["tasks"][1]["settled"], settled.git("show", "run/tasks/all:s")) == (0, True, "x\ny")
+        code, report = review(host, repaired, "--wait")
+        assert (code, report["tasks"][0]["verified"]) == (0, "repaired")
+        assert changed(repaired, "main", "run/tasks/all") == ["a", "fixed", "tests/test_fixed.sh"]
+        code, report = review(host, followed, "--wait")
+        assert (code, report["tasks"][0]["decision"]) == (FAILED, "unfinished")
+        assert changed(followed, "main", "run/tasks/all") == ["a"]
 
 
 @since("0.6", all_in_ci=False)

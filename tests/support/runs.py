@@ -1,6 +1,7 @@
 """A scripted agent for runs, and the commands that tests of runs share."""
 
 import json
+import re
 import sys
 import time
 
@@ -51,6 +52,25 @@ QUIET_PROFILE = profile("scripted")
 """Leaves the heartbeats at their default, which suffices unless a test waits for one."""
 PROFILE = "[timers]\nbeat_s = 1\n" + QUIET_PROFILE
 
+TESTS = 'for test in tests/*; do sh "$test" || { echo "FAILED $test"; exit 1; }; done'
+_VERIFIER_SCRIPT = f"""
+verdict=done
+if mkdir "$(sed -n 's/.*ONCE: \\([^ ]*\\).*/\\1/p' | head -n 1)"; then
+    echo 'test -e fixed' > tests/test_fixed.sh
+    verdict='gap: test_fixed: the file is missing'
+fi
+{sys.executable} -P -m fleettrio reply "$FLEETTRIO_MSG_ID" "Task 1: $verdict"
+"""
+VERIFIER = f"""
+[[profile]]
+name = "verifier"
+command = ["sh", "-c", {json.dumps(_VERIFIER_SCRIPT)}]
+runtime = "process"
+roots = ["/"]
+"""
+"""Finds a gap in task 1 once for each `ONCE: FOLDER` in its text, and says `done` afterwards."""
+VERIFIED = ("--check", TESTS, "--verify", "verifier", "--attempts", "1")
+
 
 def run(host, repo, tasks, *options, agents="scripted"):
     """Start the run `tasks` from a file outside the repository, and return the command's outcome."""
@@ -84,6 +104,13 @@ def review(host, repo, *arguments):
     done = host.cli("review", *arguments, "--json", cwd=repo.folder, limit_s=300)
     assert done.out, done.err
     return done.code, done.json()
+
+
+def advice(host, repo, *arguments):
+    """Return the exit code of `review`, and the commands that it advises below its table."""
+    done = host.cli("review", *arguments, cwd=repo.folder, limit_s=300)
+    print("$ fleettrio review", *arguments, f"\n{done.err}{done.text}")
+    return done.code, re.findall(r"(?m)^\w[^:\n]*: ((?:git|fleettrio) .*)$", done.text.rpartition("\n\n")[2])
 
 
 def changed(repo, base, commit):
