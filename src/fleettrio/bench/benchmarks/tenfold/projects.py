@@ -79,14 +79,22 @@ def conflicts(meter: Meter, tasks: int, files: int = 20) -> None:
 
 
 def large_repository(meter: Meter, files: int) -> None:
-    """Run four conflicting tasks, and add the median CPU time from one `task`, or `settlement`, to the next."""
+    """Run four conflicting tasks. Add the median CPU time from one `task` to the next, and that of a `settlement`."""
     conflicts(meter, 4, files)
     meter.costs["files"] = meter.costs["conflicts"]
     samples, attempts = meter.costs["files"].cpu_at, _attempts(meter)
-    for name, settles in (("task", False), ("settlement", True)):
-        starts = sorted(each.started_at / 1_000 for each in attempts if each.is_settlement == settles)
-        totals = [samples[bisect.bisect(samples, (start,))][1] for start in starts]
-        meter.costs[name] = Cost(statistics.median(later - earlier for earlier, later in itertools.pairwise(totals)))
+
+    def cpu_at(time_ms: int) -> float:
+        return samples[bisect.bisect(samples, (time_ms / 1_000,))][1]
+
+    totals = sorted(cpu_at(each.started_at) for each in attempts if not each.is_settlement)
+    meter.costs["task"] = Cost(statistics.median(later - earlier for earlier, later in itertools.pairwise(totals)))
+
+    settlements = [each for each in attempts if each.is_settlement]
+    conversation = settlements[0]  # all of them share it
+    meter.costs["settlement"] = Cost(
+        (cpu_at(conversation.ended_at) - cpu_at(conversation.started_at)) / len(settlements)
+    )
 
 
 def _attempts(meter: Meter) -> list[AttemptView]:
