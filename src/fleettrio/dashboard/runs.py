@@ -81,7 +81,8 @@ def _worded_decision(decision: Decision) -> dict[str, object]:
 def _worded_task(task: RunTask) -> dict[str, object]:
     """The remarks omit the verifier's verdict, which the page shows as a badge."""
     tokens = task.usage and describe_usage(task.usage)
-    remarks = (remark for remark in remarks_of(replace(task, verified=None)) if remark != task.verified)
+    on_badge = (task.verified, "unverified")
+    remarks = (remark for remark in remarks_of(replace(task, verified=None)) if remark not in on_badge)
     words = {"remarks": ", ".join(remarks), "order": ranges(task.after), "tokens": tokens}
     return asdict(task) | words | {"finding": describe_verification(task)}
 

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from fleettrio.runs.model.records import Attempt, Claim, Findings, Task, now_ms
-from fleettrio.runs.model.verification import verdict_of
+from fleettrio.runs.model.patches import Span
+from fleettrio.runs.model.records import Attempt, Claim, Edit, Hold, Task, now_ms
 from fleettrio.schema.runs import MAX_TASKS, Usage, Window
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import BOUND_S
@@ -101,7 +101,7 @@ def test_plan_shows_its_order_and_leads_to_the_cause_of_a_failure(fleet, open_pa
     with store.editing(1) as task:
         task.is_settled = True
         task.settlement = MARKUP
-        task.unresolved = task.origin
+        task.resolution = Span(task.origin, task.commit)
         task.usage = Usage(1_200, 34, (MARKUP,))
         task.follow_ups = {"a": "unanswered", "b": "second"}
         task.history.append(Attempt(agent="", started_at=now_ms(), answers=["last"], follow_up_count=2))
@@ -177,14 +177,17 @@ def test_task_of_a_managed_host_is_followed_up_and_dropped(fleet, page, tmp_path
     assert (store.task(1).dropped_by, store.run().fetched_at) == ("review", 0)
 
 
-def test_held_task_of_a_managed_host_is_accepted(fleet, page, tmp_path):
-    store = stored_run(fleet["beta"].paths, new_project(tmp_path), undecided={1: "held"})
-    with store.editing(1) as task:
-        task.findings = Findings(original_check="failed", lines=f"+{MARKUP}\n")
+@pytest.mark.parametrize(("cause", "title"), [("needed_edits", "tests"), ("wrong_lines", "other work")])
+def test_held_task_of_a_managed_host_is_accepted(fleet, page, tmp_path, cause, title):
+    store = stored_run(fleet["beta"].paths, new_project(tmp_path))
+    edits = [Edit("new.txt", [])] if cause == "needed_edits" else []
+    store.put_evidence(replace(store.evidence(), **{cause: [Hold(1, "key", f"+{MARKUP}\n", edits)]}))
     page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@beta")
     expect(page.locator("dt:text('Combined') + dd code")).to_have_text("run/tasks/proposed")
     page.click("[data-key='to decide'] a")
     expect(page.locator("[data-key=tests] pre")).to_contain_text(MARKUP)
+    expect(page.locator("[data-key=tests] h3")).to_contain_text(title)
+    expect(page.locator(".changes [data-key=lines]")).to_have_count(int(cause == "wrong_lines"))
     page.click("[data-action=accept]")
     expect(page.locator("[data-action=accept]")).to_be_hidden()
     page.click("#detail .heading a")
@@ -192,8 +195,8 @@ def test_held_task_of_a_managed_host_is_accepted(fleet, page, tmp_path):
     expect(page.locator("#detail code", has_text="git merge")).to_have_count(0)
 
 
-def test_verdicts_name_their_agents_and_a_gap_is_accepted(fleet, open_page, url, tmp_path):
-    store = stored_run(fleet["beta"].paths, new_project(tmp_path), text=MARKUP, undecided={4: "gap"})
+def test_verdicts_name_their_agents_and_a_gap_and_a_missing_verdict_are_accepted(fleet, open_page, url, tmp_path):
+    store = stored_run(fleet["beta"].paths, new_project(tmp_path), text=MARKUP, verifiers=["scripted"])
     first = store.task(1)
     work = {"origin": first.origin, "commit": first.commit, "tests_commit": first.commit}
     repair = Attempt(agent="fixer", started_at=now_ms(), answers=[MARKUP])
@@ -204,17 +207,19 @@ def test_verdicts_name_their_agents_and_a_gap_is_accepted(fleet, open_page, url,
     unrepaired = Task(n=MAX_TASKS + 2, key="b", title="", text="", state="check-failed", repairs=[4], **work)
     unrepaired.verifies, unrepaired.claims = [4, 5], [shown[4]]
     with store.transaction():
+        for n in range(1, 6):
+            store.put(replace(first, n=n, key=str(n), history=takeover if n == 1 else first.history))
+        verdicts = store.judgement().case.verdicts
         for verification in (repaired, unrepaired):
             verification.verified_by, verification.history = "tester", [repair]
-            for n in verification.verifies:
-                verdict = {"verifier": verification.n, "verified": verdict_of(verification, n)}
-                store.put(replace(first, n=n, key=str(n), history=takeover if n == 1 else first.history, **verdict))
+            verification.subjects = {n: verdicts.form(n) for n in verification.verifies}
             store.put(verification)
+        store.put_evidence(replace(store.evidence(), closed_gaps=[(repaired.n, 2)]))
     page = open_page(url, viewport={"width": 360, "height": 740})
     page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@beta")
     expect(page.locator(".tasks .verified")).to_have_text(["verified", "repaired", "doubt", "gap", "not verified"])
     expect(page.locator(".tasks .verified .good")).to_have_text("verified")
-    expect(page.locator(".tasks .remarks")).to_have_text([re.compile("^bert.*anna$"), "", "", "", ""])
+    expect(page.locator(".tasks .remarks")).to_have_text([re.compile("^bert.*anna$"), "", "", "work kept", ""])
     expect(page.locator(".coverage")).to_contain_text([re.compile("tester.* 4 tasks"), "1 task"])
     expect(page.locator(".decisions blockquote")).to_contain_text([MARKUP] * 3)
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
@@ -232,7 +237,17 @@ def test_verdicts_name_their_agents_and_a_gap_is_accepted(fleet, open_page, url,
     expect(page.locator("[data-action=accept]")).to_be_hidden()
     expect(page.locator("#detail .verified")).to_have_text("gap")
     expect(page.locator("#detail .finding")).to_contain_text("tester")
-    assert store.run().undecided == {}
+    assert [*store.judgement().open] == [5]
+
+    page.evaluate("hash => location.hash = hash", f"#/run/{store.folder.name}@beta/5")
+    expect(page.locator("#detail .reason")).to_have_text("unverified: the verifier gave no verdict")
+    expect(page.locator("#detail .finding")).to_have_count(0)
+    expect(page.locator(".changes [data-key=unverified]")).to_contain_text("--rerun-failed")
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    page.click("[data-action=accept]")
+    expect(page.locator("[data-action=accept]")).to_be_hidden()
+    expect(page.locator("#detail .verified")).to_have_text("not verified")
+    assert store.judgement().exit_code == 0
 
 
 def test_link_to_no_run_says_so(page):

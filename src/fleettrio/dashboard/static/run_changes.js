@@ -11,8 +11,14 @@ import { button, code, name, sentence, withCode } from "./widgets.js";
 const UNFINISHED = ["queued", "working", "checking"];
 /** The failures after which a request may still take effect. */
 const UNANSWERED = ["host-silent", "daemon-unresponsive", "dashboard-unreachable"];
+/** What an acceptance means, by the cause of the decision. */
+const IF_ACCEPTED = {
+  lines: "If you accept, those lines stay undone. A follow-up gets them.",
+  gap: "If you accept, the gap stays. A follow-up gets the gap and its test.",
+  unverified: "If you accept, it stays unverified. To start another verifier, repeat `fleettrio run` with `--rerun-failed`.",
+};
 
-/** An update that needs no agent is not listed, so a number is no position. */
+/** A run of an earlier release may have updates that are not listed, so a number is no position. */
 export const taskOf = (n) => state.run.tasks.find((task) => task.n === n);
 const isDropped = (task) => task.combined === "dropped";
 const isUnusable = (task) => isDropped(task) || (["failed", "check-failed", "cancelled"].includes(task.state) && task.reason !== "unfinished" && !task.notes.includes("left-failing"));
@@ -43,7 +49,7 @@ export function changeButtons(task) {
     task.to_decide.length > 0 && keyed(button("Accept", "accept", target)),
     obstacle ? h("span", { class: "hint" }, obstacle) : keyed(button("Follow up…", "open-follow-up", target)),
     !isDropped(task) && keyed(button("Drop…", "confirm-drop", target)),
-    task.to_decide.includes("gap") && h("span", { class: "hint", "data-key": "gap" }, "If you accept, the gap stays. A follow-up gets the gap and its test."));
+    task.to_decide.map((cause) => IF_ACCEPTED[cause] && h("span", { class: "hint", "data-key": cause }, withCode(IF_ACCEPTED[cause]))));
 }
 
 /** With a key, `patch` does not turn one button into the other. */

@@ -17,7 +17,7 @@ const facts = (rows) => h("dl", {}, Object.entries(rows).map(([label, value]) =>
 const counts = (run) => Object.entries(run.counts).map(([word, number]) => `${number} ${word}`).join(", ");
 const shellWord = (text) => (/^[\p{L}\p{N}_/-]+$/u.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
-/** A finished run is green only if `fleettrio review` would succeed. */
+/** A finished run is green only if its host finds nothing open. `fleettrio review` also judges the user's branch. */
 const runBadges = (run) => [
   badge(run.state !== "finished" ? run.state : run.exit_code ? "ended" : "done", run.state),
   !["finished", "refused"].includes(run.state) && state.hosts.find((one) => one.host === run.host)?.paused && badge("paused"),
@@ -91,7 +91,7 @@ function overview({ summary: run, status, verdict, coverage, tokens, quota, list
         State: h("span", { class: "run-status" }, name(status)),
         Combined: run.state === "finished" && (commit ? h("span", { class: check === "failed" ? "verdict removed" : "verdict" }, code(branch || proposed), ` ${verdict}`) : "none"),
         Verification: coverage.length && coverage.map((line) => h("div", { class: "coverage" }, name(withCode(line)))),
-        Project: [name(run.project_name), " on ", name(run.host), ", from ", code(run.base.slice(0, 8))],
+        Project: [name(run.project_name), " on ", name(run.host), ", from ", run.branch && [code(run.branch), " at "], code((run.head || run.base).slice(0, 8))],
         Agents: agents.length && agents.map((one) => h("div", {}, agentLink(`${one.name}@${run.host}`, one.name), " ", one.only_verifies && h("span", { class: "hint" }, "only verifies "), one.state !== "ready" && [badge(one.state), " ", name(one.detail)])),
         "Set-up": options.setup && code(options.setup),
         Check: options.check ? code(options.check) : "none",
@@ -134,11 +134,19 @@ function exchange({ follow_ups: followUps, answers }) {
 
 const decisionsAbout = (task) => Object.values(state.run.lists).flat().filter((one) => one.tasks.includes(task.n));
 
+const isFindingShown = (task) => task.to_decide.includes("unverified") || decisionsAbout(task).some((one) => one.reason.includes(task.finding));
+
+/** A held task shows only the lines for which it is held. */
+function changedLinesTitle({ to_decide: causes }) {
+  if (!causes.includes("lines")) return "Changes to the tests and the check";
+  return causes.includes("tests") ? "Changes to the tests, and lines of other work that it undoes" : "Lines of other work that it undoes";
+}
+
 const taskDetails = ({ task, text, follow_ups, answers, history, output, files, changed_lines: changedLines, settlement, merge_changes: mergeChanges, repair_answer: repairAnswer, repair_output: repairOutput, verification_changes: verificationChanges }) => [
   h("article", { class: "card", "data-key": "summary" }, facts({
     State: [taskBadge(task), " ", verdictBadge(task), " ", h("span", { class: "remarks" }, name(task.remarks)), decisionsAbout(task).map(cause)],
     Agent: worker(task),
-    Verification: task.finding && !decisionsAbout(task).some((one) => one.reason.includes(task.finding)) && h("span", { class: "finding" }, name(task.finding)),
+    Verification: task.finding && !isFindingShown(task) && h("span", { class: "finding" }, name(task.finding)),
     "Builds on": taskLinks(task.after),
     "Blocked by": taskLinks(task.blocked_by),
     "Conflicts with": taskLinks(task.conflicts_with),
@@ -152,7 +160,7 @@ const taskDetails = ({ task, text, follow_ups, answers, history, output, files, 
   }), changeButtons(task)),
   card("caveat", "Not done, according to the answer", verbatim(task.caveat)),
   card("person", "Needs a person", verbatim(task.needs_person)),
-  card("tests", "Changes to the tests and the check", changedLines ? coloured(changedLines) : verbatim(task.tests_changed.join("\n"))),
+  card("tests", changedLinesTitle(task), changedLines ? coloured(changedLines) : verbatim(task.tests_changed.join("\n"))),
   card("text", "Task", verbatim(text)),
   exchange({ follow_ups, answers }),
   card("verifier", "Answer of the verifier", verbatim(task.verification?.lines)),
