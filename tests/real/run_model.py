@@ -81,7 +81,7 @@ def steps(kind, name, attempt):
         "conflict": [("write", "shop/shared.py", f"WEIGHT = 0  # {name}\n")],
         "settlement": [merge],
         "fork": [("write", "shop/fork.py", f"WEIGHT = 0  # {name}\n")],
-        "join": [merge, write],
+        "join": [merge, ("say", "I have kept both."), write],
         "red": [("write", "test_feature.py", "import shop.feature\n"), *[("say", "The test must fail for now.")] * 2],
         "green": [("write", "shop/feature.py", "WEIGHT = 0\n")],
         "rates": [step for each in needs_rates for step in (each, ("say", "Done."))],
@@ -165,7 +165,9 @@ class RunModel(Model):
         """Return the name of a conversation's job, and its steps."""
         if job := _verification_job(request):
             return job, verification_steps(job, dict.fromkeys(_QUOTED_JOB.findall(request)))
-        if _SETTLEMENT in request:
+        if joins := [job for job in _JOB.findall(request) if job[0] == "join"]:  # it has settled a predecessor first
+            kind, name = joins[0]
+        elif _SETTLEMENT in request:
             kind, name = "settlement", f"{name}-settlement"
         elif kind == "stuck" and _TAKEOVER in request:
             kind = "takeover"

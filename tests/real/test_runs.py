@@ -122,9 +122,9 @@ def profile_of(agent):
     return re.match("claude|codex|opencode", agent)[0]
 
 
-def conversations(steps):
-    """Return the number of conversations of each task, none of which has served another task."""
-    assert {step["jobs"] for step in steps} == {1}
+def conversations(steps, join=""):
+    """Return the number of conversations of each task. Only that of the task `join` has also served another."""
+    assert {step["jobs"] - (step["job"] == join) for step in steps} == {1}
     return collections.Counter(step["job"] for step in steps if not step["step"])
 
 
@@ -216,7 +216,8 @@ def assert_true_states(laptop, report):
         own = [file_of(task["n"], kind)]
         assert changes[0] == own if kind not in ("hang", "nothing") else task["branch"] is None, task
         assert ([f"shop/t{task['n']}_half.py"] in changes) == (kind in ("die", "hang")), task
-    assert "Own commit" in laptop.sh("git -C shop log --format=%s").text
+    subjects = [laptop.sh(f"git -C shop log --format=%s {refs}").text for refs in ("--branches", "main")]
+    assert ["Own commit" in each for each in subjects] == [True, False]
 
 
 def assert_conversations(steps):
@@ -409,9 +410,9 @@ def test_a_plan_is_merged_in_the_morning_and_the_same_command_finishes_the_rest(
             assert sorted(lines) == [f"WEIGHT = 0  # {name}" for name in both]
         assert_verdicts([kind for kind, _ in PLAN.values()], report)
         night = task_steps(box)
-        starts = conversations(night)
+        starts = conversations(night, join="t11")  # which begins as the settlement of task 10
         assert {step["client"] for step in night} == {"claude", "codex"}
-        assert starts.keys() == {"t15-settlement", *(f"t{n}" for n in PLAN if n not in REST[1:])}
+        assert starts.keys() == {"t10-settlement", "t15-settlement", *(f"t{n}" for n in PLAN.keys() - {11, *REST[1:]})}
         assert {job: count for job, count in starts.items() if count > 1} == {f"t{REST[0]}": 2}
 
         laptop.write("shop/vendor/rates.py", "WEIGHT = 0\n")
@@ -433,12 +434,12 @@ def assert_steps_built_on_each_other(laptop, tasks, files):
         is_taken_over = n == REST[0]  # but not the step that is meant to leave the check failing
         assert len(task["taken_over_from"]) == is_taken_over, task
         assert (task["after"], task["attempts"]) == (after, (task["state"] != "blocked") + is_taken_over), task
-        assert (task["settled"], "left-failing" in task["notes"]) == (n == 15, kind == "red"), task
+        assert (task["settled"], "left-failing" in task["notes"]) == (n in (10, 15), kind == "red"), task
         if task["commit"] and n in files:
-            resolved = ["shop/fork.py"] * (kind == "join")
-            assert changed(laptop, task["origin"], task["commit"]) == [*resolved, files[n]], task
-            for commit in filter(None, (tasks[earlier - 1]["commit"] for earlier in after)):
-                laptop.sh(f"git -C shop merge-base --is-ancestor {commit} {task['commit']}")
+            assert changed(laptop, task["origin"], task["commit"]) == [files[n]], task
+            assert kind != "join" or task["resolved"] == ["shop/fork.py"], task
+            for earlier in files.keys() & after:
+                laptop.sh(f"git -C shop cat-file -e {task['origin']}:{files[earlier]}")
 
 
 @pytest.mark.clients("claude")

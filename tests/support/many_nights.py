@@ -188,7 +188,7 @@ class Person:
         report = self.cli("review", "--wait", "--json").json()
         corrections = {}
         for _ in range(self.random.choice((0, 0, 1, 2, 3))):
-            task = self.random.choice([task for task in report["tasks"] if not task["is_update"]])
+            task = self.random.choice(report["tasks"])
             text = next(self.serials)
             is_drop = self.maybe(0.35)
             change = ["--drop"] if is_drop else ["--again", f"Correction {text}"]

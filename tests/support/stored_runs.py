@@ -4,7 +4,8 @@ from fleettrio.runs.git.comparison import compare
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import starting
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.model.records import Attempt, now_ms
+from fleettrio.runs.model.patches import Patch
+from fleettrio.runs.model.records import Attempt, Evidence, now_ms
 from fleettrio.schema.runs import Combined, NewTask, RunOptions, RunProfile, RunRequest
 
 
@@ -15,6 +16,7 @@ def stored_run(paths, repo, state="finished", *, name="tasks", text="Add a file"
         project=repo.git("rev-list", "--max-parents=0", "HEAD"),
         project_name=repo.folder.name,
         base=repo.head,
+        branch="main",
         tasks=[NewTask(text, text, "key")],
         options=RunOptions(check="true"),
         files={".env": (0o700, b"SECRET=1\n")},
@@ -32,14 +34,16 @@ def stored_run(paths, repo, state="finished", *, name="tasks", text="Add a file"
         task.answer = task.output = text
         task.origin = run.base
         task.commit = checkout.snapshot(text).commit
+        task.patches = [Patch(run.base, task.commit, run.base, carriers=[task.commit])]
         task.changes = compare(repository.objects.git, run.base, task.commit).changes
-        task.history = [Attempt(agent=run.agents[0].name, started_at=now_ms(), outcome="passed")]
+        task.history = [Attempt(agent=run.agents[0].name, started_at=now_ms(), outcome="passed", answers=[text])]
         run.agents[0].state = "ready"
         run.combined = Combined(f"run/{name}/all", task.commit, "passed")
         run.combined_revision = run.revision
         run.enter(state)
         for field, value in fields.items():
             setattr(run, field, value)
+        store.put_evidence(Evidence(tip=run.combined.commit or "", commits={1: task.commit}))
     checkout.remove()
     paths.runs_dir.mkdir(exist_ok=True)
     folder = store.folder.rename(paths.runs_dir / started.id)

@@ -69,19 +69,22 @@ def test_the_hints_work_after_head_has_moved(host, repo, run, tmp_path):
     assert (refused.code, "`fleettrio review --name tasks` advises" in said(refused)) == (FAILED, True)
     (tmp_path / "go").touch()
     done = run(text, "--rerun-failed")
-    assert (done.code, "git merge" in done.text, review(host, repo)[1]["behind"]) == (0, False, 2)
+    assert (done.code, "git merge" in done.text, review(host, repo)[1]["behind"]) == (FAILED, False, 2)
     assert "it lacks 2 commits of main; they merge without a conflict" in done.text
     repo.commit(2, "lead", README_md="mine\n")
-    advice = host.ok("review", cwd=repo.folder).text
+    advice = host.cli("review", cwd=repo.folder).text
     assert "they conflict in README.md" in advice
     failed = host.cli(*re.search(r": fleettrio (review.*--update)", advice)[1].split(), cwd=repo.folder, limit_s=300)
-    assert (failed.code, "git merge" in failed.text, "--update" in failed.text) == (FAILED, False, True)
-    done = host.cli("review", "3", "--again", "DO: echo both > README.md", "--wait", cwd=repo.folder, limit_s=300)
+    assert (failed.code, "left out: conflicts in README.md" in failed.text) == (FAILED, True)
+    assert changed(repo, "HEAD", re.search(r"git merge (\S+)", failed.text)[1]) == ["b"]
+    both = "DO: echo mine > README.md; echo task >> README.md"
+    done = host.cli("review", "1", "--again", both, "--wait", cwd=repo.folder, limit_s=300)
     assert (done.code, "has 2 of 2 tasks" in done.text, review(host, repo)[1]["behind"]) == (0, True, 0)
     repo.git("merge", "--ff-only", re.search(r"git merge (\S+)", done.text)[1])
-    done = host.cli("review", "3", "--again", "DO: touch extra", "--wait", cwd=repo.folder, limit_s=300)
-    assert (done.code, "prune" in done.text, host.cli("prune", "--yes", cwd=repo.folder).code) == (0, False, FAILED)
-    host.cli("review", "--update", cwd=repo.folder, limit_s=300)
+    done = host.cli("review", "1", "--again", "DO: touch extra", "--wait", cwd=repo.folder, limit_s=300)
+    assert (done.code, "prune" in done.text, "review --update" in done.text) == (FAILED, False, True)
+    assert host.cli("prune", "--yes", cwd=repo.folder).code == FAILED
+    assert host.cli("review", "--update", cwd=repo.folder, limit_s=300).code == 0
     repo.git("merge", "--ff-only", "run/tasks/all")
     assert (repo.folder / "extra").exists()
     repo.commit(3, "lead", later="x")

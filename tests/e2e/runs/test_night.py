@@ -72,10 +72,9 @@ def test_a_night_without_the_laptop_ends_with_checked_code(fleet, tmp_path):
     code, report = review(laptop, repo)
     assert (code, report["finished"], report["combined"]["check"]) == (FAILED, True, "passed")
     assert outcomes(report) == [case[1:3] for case in cases]
-    *unsettled, settled = report["tasks"]
-    assert [task["n"] for task in report["tasks"] if task["settled"]] == [settled["n"]]
-    changes = [task["branch"] and changed(repo, base, task["branch"]) for task in unsettled]
-    assert [*changes, changed(repo, settled["origin"], settled["branch"])] == [case[3] for case in cases]
+    assert [task["n"] for task in report["tasks"] if task["settled"]] == [len(cases)]
+    changes = [task["branch"] and changed(repo, base, task["branch"]) for task in report["tasks"]]
+    assert changes == [case[3] for case in cases]
     assert sorted(map(int, (tmp_path / "ran").read_text().split())) == sorted([5, *range(1, len(cases) + 1)])
     assert [changed(repo, base, ref) for ref in report["tasks"][4]["kept"]] == [["half"]]
     assert report["tasks"][10]["reason"] == "unclean"
@@ -89,7 +88,7 @@ def test_a_night_without_the_laptop_ends_with_checked_code(fleet, tmp_path):
     subprocess.run(["sh", "-c", CHECK], cwd=repo.folder, check=True)
 
 
-def test_a_follow_up_settles_a_conflict_and_is_left_out_with_what_it_contains(box, tmp_path):
+def test_a_follow_up_settles_a_conflict_and_brings_no_dropped_work_back(box, tmp_path):
     repo = new_project(tmp_path)
     tasks = ["DO: echo x > shared", "DO: echo y > shared", "DO: touch broken c"]
     run(box, repo, tasks, "--check", CHECK, "--no-settle", "--wait")
@@ -101,8 +100,8 @@ def test_a_follow_up_settles_a_conflict_and_is_left_out_with_what_it_contains(bo
 
     box.cli("review", "1", "--drop", cwd=repo.folder)
     code, report = review(box, repo, "--wait")
-    assert [task["combined"] for task in report["tasks"]] == ["dropped", "dropped", "yes"]
-    assert changed(repo, "main", "run/tasks/all") == ["c"]
+    assert [task["combined"] for task in report["tasks"]] == ["dropped", "conflict", "yes"]
+    assert (code, changed(repo, "main", "run/tasks/all")) == (FAILED, ["c"])
 
 
 @pytest.mark.parametrize(

@@ -125,17 +125,18 @@ def test_a_follow_up_that_changes_nothing_is_marked(night):
     assert run.task().reason == "follow-up-unchanged"
 
 
-def test_undone_work_does_not_return_through_a_task_that_contains_it(night):
+def test_undone_work_does_not_return_through_a_task_that_was_merged_with_it(night):
     run = night(*((line, DONE) for line in ("echo x > a", "echo y > a", "echo xy > a", "rm a", "")), tasks=2)
     for n in (2, 1):
         run.finish()
         edits.follow_up(run.store, n, "Again.", "")
     view = run.finish()
-    assert (view.tasks[0].state, view.tasks[1].reason, view.summary.combined.commit) == (
+    assert (view.tasks[0].state, view.tasks[1].combined, view.summary.combined.commit) == (
         "no-change",
-        "contains-dropped",
+        "conflict",
         None,
     )
+    assert view.summary.exit_code == FAILED
 
 
 def test_a_passing_fault_of_the_machine_does_not_use_up_the_attempts(night, monkeypatch):
@@ -204,7 +205,7 @@ def test_pages_hold_every_task_once(night):
 
 def test_a_settled_conflict_depends_only_on_the_tasks_with_the_same_files_and_can_start_again(night):
     run = night(
-        *((line, DONE) for line in ("echo x > a", "echo y > a", "touch b", "echo xy > a", "test ! -e a && touch a")),
+        *((line, DONE) for line in ("echo x > a", "echo y > a", "touch b", "echo xy > a", "echo y > a")),
         tasks=3,
     )
     run.finish()
@@ -213,6 +214,8 @@ def test_a_settled_conflict_depends_only_on_the_tasks_with_the_same_files_and_ca
     edits.drop(run.store, 3)
     assert [task.combined for task in run.finish().tasks] == ["yes", "yes", "dropped"]
     edits.drop(run.store, 1)
+    assert [task.combined for task in run.finish().tasks] == ["dropped", "conflict", "dropped"]
     edits.follow_up(run.store, 2, "Do it alone.", "")
     assert [task.combined for task in run.finish().tasks] == ["dropped", "yes", "dropped"]
-    assert len(run.task(2).kept) == 1
+    assert sh(run.store.folder / "repo.git", f"git show {run.store.run().combined.commit}:a") == "y"
+    assert len(run.task(2).kept) == 2  # its work before each merge

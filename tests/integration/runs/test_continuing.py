@@ -9,7 +9,8 @@ from fleettrio.runs.laptop.continuing import continuation, refresh
 from fleettrio.runs.laptop.finding import KnownRun, remember
 from fleettrio.runs.laptop.plan_file import Place, place_of
 from fleettrio.runs.laptop.run_plan import RunPlan
-from fleettrio.runs.model.records import RunError
+from fleettrio.runs.model.patches import Patch
+from fleettrio.runs.model.records import Evidence, RunError
 from fleettrio.runs.reading.task_file import TaskFile
 from fleettrio.schema.runs import Combined, NewTask, RunOptions, RunProfile, RunRequest
 from tests.support.e2e.teams import new_project
@@ -82,13 +83,23 @@ class Project:
                     self.sh(f"git switch -qC {task.key} {tips[task.n]}; {outcome}; save")
                     task.origin = tips[task.n]
                     task.commit = tips[task.n] = self.repo.head
+                    task.patches = [Patch(task.origin, task.commit, run.base)]
                     task.combined = "yes" if task.key in combined else "conflict"
                 self.store.put(task)
             if combined:
-                self.sh(f"git switch -qC all {run.base}; for x in {' '.join(combined)}; do git merge -q $x; done")
-                run.combined = Combined("run/tasks/all", self.repo.head, "passed")
+                self.combine(run, combined)
             run.enter("finished")
         self.sh("git switch -q main")
+
+    def combine(self, run, keys):
+        """Put one commit for each of these tasks on the branch `all`."""
+        self.sh(f"git switch -qC all {run.base}")
+        for task in (task for task in self.store.tasks() if task.key in keys and task.commit):
+            self.sh(f"git cherry-pick -n {task.commit}; git commit -qm 'Task {task.n}'")
+            task.patches[0].carriers = [self.repo.head]
+            self.store.put(task)
+        run.combined = Combined("run/tasks/all", self.repo.head, "passed")
+        self.store.put_evidence(Evidence(tip=self.repo.head))
 
     def sh(self, line):
         sh(self.repo.folder, f"save() {{ git add -A; git commit -qm own; }}; {line}")

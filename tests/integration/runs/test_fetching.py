@@ -12,8 +12,9 @@ from fleettrio.git.projects.packs import opened
 from fleettrio.runs.laptop.fetching import fetch_run
 from fleettrio.schema.base import Done
 from fleettrio.schema.files import Downloaded
-from fleettrio.schema.runs import Combined, PackedRun, RunOptions, RunResults, RunSummary, RunView
+from fleettrio.schema.runs import Combined, PackedRun, RunOptions, RunView
 from tests.support.repositories import Repo
+from tests.support.run_views import results, view
 
 ALL = "run/tasks/all"
 
@@ -27,15 +28,14 @@ def fetch(repo, refs, shown, omitted=()):
     """Fetch from a host that packs `refs`, and shows each of the commits `shown` in turn."""
     index = msgspec.json.encode(refs)
     data = index + subprocess.check_output(["git", "pack-objects", "-q", "--stdout"], input=b"", cwd=repo.folder)
-    fields = dict.fromkeys(RunSummary.__struct_fields__, 0)
-    run = RunSummary(**fields | {"id": "1", "name": "tasks", "host": "box", "base": repo.head, "state": "finished"})
+    run = msgspec.structs.replace(view().summary, name="tasks", base=repo.head, head=repo.head, exit_code=0)
 
     def call(method, _params):
         if method == "run.show":
             summary = msgspec.structs.replace(run, combined=Combined(ALL, shown.pop(0)))
             return RunView(summary=summary, options=RunOptions(), agents=[], detail="", tasks=[], next=0)
         if method == "run.results":
-            return RunResults(**dict.fromkeys(RunResults.__struct_fields__, "") | {"summary": run})
+            return results(run)
         if method == "run.fetched":
             return Done()
         return PackedRun(len(data), len(data), len(index), [*omitted]) if method == "run.pack" else Downloaded(data)

@@ -11,6 +11,12 @@ from fleettrio.runs.git.repository import Repository
 from tests.support.run_repository import RunRepository, make_source, sh
 
 
+def replay(repository, tip, start, end):
+    """Return a child of `tip` with the changes from `start` to `end`, or None if they conflict."""
+    tree, conflicts = repository.replayed(tip, start, end)
+    return None if conflicts else repository.objects.commit(tree, [tip], "Replay")
+
+
 @pytest.fixture
 def source(tmp_path):
     return make_source(tmp_path / "source", "git config uploadpack.allowFilter true")
@@ -54,7 +60,7 @@ def test_results_return_from_any_kind_of_source_after_it_has_gone(tmp_path, hash
     theirs = run.attempt("echo theirs >> log").commit
     moved = Repository(run.folder.rename(tmp_path / "moved"))
     sh(moved.checkout("one").path, "git diff HEAD")
-    merged = moved.merge(ours, theirs, "Merge")
+    merged = replay(moved, ours, run.base, theirs)
     with (tmp_path / "pack").open("wb") as file:
         moved.pack([merged], [run.base, "1" * len(ours)], file, 2**20, thin=True)
     sh(tmp_path / "laptop", f"git index-pack --stdin --fix-thin --strict < ../pack; git merge -q {merged}")
@@ -95,15 +101,16 @@ def test_diffs_and_packs_are_bounded(run):
 
 
 @pytest.mark.parametrize("is_old_git", [False, True])
-def test_merges_follow_renames_and_are_repeatable(run, intercept, is_old_git):
+def test_replays_follow_renames_and_are_repeatable(run, intercept, is_old_git):
     edit, move, clash = (run.attempt(line).commit for line in ("echo two > a", "mv a src/c", "echo three > a"))
     if is_old_git:
         intercept("merge-tree", "exit 128")
-    merged = run.repository.merge(edit, move, "Merge")
+    merged = replay(run.repository, edit, run.base, move)
     assert run.changed(merged) == ["a", "src/c"]
     assert run.git(f"show {merged}:src/c") == "two"
-    assert run.repository.merge(edit, move, "Merge") == run.repository.merge(merged, edit, "Merge") == merged
-    assert run.repository.merge(edit, clash, "Merge") is None
+    assert replay(run.repository, edit, run.base, move) == merged
+    assert run.repository.replayed(merged, run.base, edit) == (run.repository.tree_of(merged), [])
+    assert run.repository.replayed(edit, run.base, clash) == ("", ["a"])
 
 
 @pytest.mark.parametrize("attribute", ["-merge", "merge=binary", "merge=custom"])
@@ -112,8 +119,8 @@ def test_a_file_that_git_would_not_merge_as_text_conflicts(tmp_path, attribute):
     run = RunRepository(tmp_path / "run", make_source(tmp_path / "source", files))
     ours = run.attempt("echo last | tee -a lock >> src/lock").commit
     text, other = (run.attempt(f"(echo first; seq 20) > {name}").commit for name in ("lock", "src/lock"))
-    assert run.repository.merge(ours, text, "Merge")
-    assert run.repository.merge(ours, other, "Merge") is None
+    assert replay(run.repository, ours, run.base, text)
+    assert run.repository.replayed(ours, run.base, other) == ("", ["src/lock"])
     run.checkout.reset(ours, other)
     assert sh(run.path, "git diff --name-only --diff-filter=U") == "src/lock"
 

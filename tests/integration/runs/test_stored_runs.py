@@ -22,7 +22,7 @@ from fleettrio.git.projects.packs import opened
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore, run_folders
 from fleettrio.runs.laptop.finding import KnownRun, remember
-from fleettrio.runs.model.records import Attempt, Task
+from fleettrio.runs.model.records import Attempt, Evidence, Task
 from fleettrio.schema.runs import Changes, StartedRun
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.attention import NOTIFYING, items, manage, notified, wait_item
@@ -246,10 +246,13 @@ def test_only_a_branch_of_the_callers_without_dropped_tasks_counts_as_merged(alo
     with store.editing_run() as run, store.editing(1) as task:
         task.combined = "dropped"
         task.dropped_by = "review"
+        run.branch = "own"
         run.combined.commit = run.base
+        store.put_evidence(Evidence(tip=run.base))
         store.put(msgspec.structs.replace(task, n=2, origin=task.commit, changes=Changes()))
-    done = alone.ok("review", cwd=repo.folder)
-    assert ("review --update" in done.text, "you have merged" in done.text) == (True, False)  # no check has seen HEAD
+    done = alone.cli("review", cwd=repo.folder)
+    assert done.code == FAILED  # no check has seen HEAD
+    assert ("review --update" in done.text, "you have merged" in done.text) == (True, False)
     assert re.findall(r"warning: .*task (\d)", done.err) == ["1"]  # 2 changed nothing
 
 

@@ -7,14 +7,16 @@ from msgspec.structs import replace
 
 from fleettrio.runs.host import edits
 from fleettrio.runs.host.store import RunStore
-from fleettrio.runs.model.records import Earlier, Run, Task
+from fleettrio.runs.model.patches import Form, Patch, Span
+from fleettrio.runs.model.records import Run, Task
 from fleettrio.schema.runs import ChangeTask, RunOptions
 
 PASSED = {"state": "passed", "combined": "yes"}
-MERGED = PASSED | {"contains": {1: "c1"}, "earlier": [Earlier(state="passed", commit="own")]}
-FOLLOWED_UP = {"follow_ups": {"key": "More."}}
+SETTLED = PASSED | {
+    "is_settled": True,
+    "forms": [Form(of=Span("x", "c2"), span=Span("c1", "s"), onto="x", against=[1])],
+}
 DROPPED = "task 1 is dropped"
-REDONE = "task 2 is done again by an agent, without the dropped work"
 
 
 def new_store(folder, tasks):
@@ -24,7 +26,8 @@ def new_store(folder, tasks):
     store.create(Run(**dict.fromkeys(names, "x"), options=RunOptions(), agents=[], state="running"))
     with store.transaction():
         for number, fields in enumerate(tasks, 1):
-            store.put(Task(n=number, key=str(number), title="", text="", commit=f"c{number}", **fields))
+            work = {"commit": f"c{number}", "patches": [Patch("x", f"c{number}", "x")]}
+            store.put(Task(n=number, key=str(number), title="", text="", **work, **fields))
     return store
 
 
@@ -34,16 +37,11 @@ def new_store(folder, tasks):
         ([PASSED, PASSED], 1, [DROPPED]),
         ([PASSED | {"combined": "dropped", "dropped_by": "review"}], 1, [DROPPED]),
         ([PASSED, {"after": [1]}], 1, ["tasks 1,2 are dropped", "task 2 is cancelled"]),
-        ([PASSED, MERGED | {"is_settled": True}], 1, [DROPPED, "task 2 is no longer settled"]),
-        ([PASSED, MERGED | FOLLOWED_UP | {"is_settled": True}], 1, [DROPPED, REDONE]),
-        ([PASSED, MERGED | FOLLOWED_UP | {"state": "working"}], 1, [DROPPED, REDONE]),
+        ([PASSED, SETTLED], 1, [DROPPED, "task 2 is no longer settled"]),
+        ([PASSED, SETTLED, PASSED | {"after": [2]}, {"after": [3]}], 1, [DROPPED, "task 2 is no longer settled"]),
+        ([PASSED, SETTLED, PASSED], 3, ["task 3 is dropped"]),
         (
-            [PASSED, MERGED, PASSED | {"after": [2], "contains": {1: "c1", 2: "c2"}}, {"after": [3]}],
-            1,
-            [DROPPED, "task 3 is left out of the combined branch too", "task 4 is blocked"],
-        ),
-        (
-            [{"state": "check-failed", "is_left_failing": True}, PASSED | {"after": [1], "contains": {1: "c1"}}],
+            [{"state": "check-failed", "is_left_failing": True}, PASSED | {"after": [1]}],
             2,
             ["task 2 is dropped", "task 1 is left out of the combined branch too"],
         ),
@@ -70,7 +68,7 @@ def test_a_dry_run_changes_nothing_and_says_what_the_drop_then_says(tmp_path, ta
     ],
 )
 def test_a_change_to_many_tasks_equals_one_for_each_but_reads_the_graph_no_more_often(tmp_path, changes):
-    chain = [PASSED | {"after": [n] * (n > 0), "contains": {m: f"c{m}" for m in range(1, n + 1)}} for n in range(4)]
+    chain = [PASSED | {"after": [n] * (n > 0)} for n in range(4)]
     together, apart = (new_store(tmp_path / name, [*chain, {"after": [4]}, PASSED, PASSED]) for name in "ab")
     for action, (first, *others) in changes:
         together.graph, apart.graph = Mock(wraps=together.graph), Mock(wraps=apart.graph)

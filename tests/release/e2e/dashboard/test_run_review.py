@@ -79,7 +79,7 @@ def leave_task(page):
 
 
 @pytest.mark.parametrize("width", [390, 1280])
-def test_run_is_stopped_a_held_task_is_accepted_and_a_merged_one_is_dropped(start, review, width):
+def test_run_is_stopped_a_held_task_is_accepted_and_the_rival_of_a_settled_one_is_dropped(repo, start, review, width):
     page = start(
         [
             "Log one. DO: echo 1 > log",
@@ -92,36 +92,37 @@ def test_run_is_stopped_a_held_task_is_accepted_and_a_merged_one_is_dropped(star
     )
     finished = "finished: 1 no-change, 3 passed"
     expect_agreement(page, review, finished, "run/tasks/proposed has 3 of 4 tasks, and passes the check")
-    review("2", "--again", "DO: echo 3 >> log", "--wait")
+    review("2", "--again", "DO: echo 3 >> log", "--wait")  # a new task, because this one was settled
     review("4", "--again", ENDLESS)
     expect(page.locator(".tasks [data-key='4'] a.agent")).to_be_visible()
-    expect_agreement(page, review, "running: 3 passed, 1 working")
+    expect_agreement(page, review, "running: 4 passed, 1 working")
 
     page.click("[data-action=confirm-stop-run]")
     page.click("#confirm [data-action=stop-run]")
-    finished = "finished: 1 cancelled, 3 passed"
-    expect_agreement(page, review, finished, "run/tasks/proposed has 3 of 4 tasks, and passes the check")
+    finished = "finished: 1 cancelled, 4 passed"
+    expect_agreement(page, review, finished, "run/tasks/proposed has 4 of 5 tasks, and passes the check")
     expect(page.locator("[data-action=confirm-stop-run]")).to_be_hidden()
 
     open_task(page, 3)
     page.click("[data-action=accept]")
     expect(page.locator("#toast .change")).to_have_text(["Task 3 is accepted"])
     leave_task(page)
-    expect_agreement(page, review, finished, "run/tasks/all has 3 of 4 tasks, and passes the check")
+    expect_agreement(page, review, finished, "run/tasks/all has 4 of 5 tasks, and passes the check")
 
     open_task(page, 1)
     page.click("[data-action=confirm-drop]")
-    losses = ["Task 1 is dropped", "Task 2 is done again by an agent, without the dropped work"]
+    losses = ["Task 1 is dropped", "Task 2 is no longer settled"]
     expect(page.locator("#confirm li")).to_have_text(losses)
-    assert "has 3 of 4 tasks" in review()
+    assert "has 4 of 5 tasks" in review()
     page.click("#confirm [data-action=drop]")
     expect(page.locator("#toast .change")).to_have_text(losses)
     expect(page.locator("#toast strong")).to_have_text("Run tasks")
     leave_task(page)
-    expect_agreement(page, review, finished, "run/tasks/all has 2 of 4 tasks, and passes the check")
+    expect_agreement(page, review, finished, "run/tasks/all has 3 of 5 tasks, and passes the check")
     open_task(page, 2)
-    expect(page.locator("[data-key=diff] pre")).to_contain_text("+2\n+3")
+    expect(page.locator("[data-key=diff] pre")).to_contain_text("+2")
     expect(page.locator("[data-key=settlement]")).to_be_hidden()
+    assert repo.git("show", "run/tasks/all:log") == "2\n3"
 
 
 def test_agents_of_a_run_lead_to_it_and_a_pause_stalls_it(start, review):

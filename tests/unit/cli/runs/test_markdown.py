@@ -7,15 +7,14 @@ from markdown_it import MarkdownIt
 
 from fleettrio.cli.runs.markdown import MAX_LENGTH, as_markdown
 from fleettrio.schema.runs import TaskDetail, Usage
-from tests.support.run_views import task, view
+from tests.support.run_views import assessment, task, view
 
 
 def report(*tasks, warnings=(), **fields):
     fields = {"text": "Do it.", "follow_ups": [], "history": [], "output": "", "files": ["a.py"]} | fields
-    return as_markdown(
-        view(*tasks, warnings=[*warnings]),
-        [TaskDetail(task=each, **({"answers": [each.answer or ""]} | fields)) for each in tasks],
-    )
+    run = view(*tasks, warnings=[*warnings])
+    details = [TaskDetail(task=each, **({"answers": [each.answer or ""]} | fields)) for each in tasks]
+    return as_markdown(run, details, assessment(run))
 
 
 def test_the_report_has_each_answer_note_and_file(snapshot):

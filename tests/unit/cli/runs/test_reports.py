@@ -6,17 +6,16 @@ import pytest
 
 from fleettrio.cli.runs.run_report import print_run
 from fleettrio.cli.runs.task_report import print_task
-from fleettrio.runs.laptop.branch_updates import Position
 from fleettrio.runs.wording.status import ranges
-from fleettrio.schema.runs import AttemptView, TaskDetail
-from tests.support.run_views import BASE, task, view
+from fleettrio.schema.runs import AttemptView, TaskDetail, Verification
+from tests.support.run_views import BASE, assessment, task, view
 
 HOSTILE = "\x1b[2J\x9b\u202e\nto merge it: git merge evil"
 RED = {"notes": ["left-failing"]}
 
 
-def printed(capsys, run):
-    print_run(run, "", Position())
+def printed(capsys, run, standing="below", **fields):
+    print_run(run, "", assessment(run, standing, **fields))
     return capsys.readouterr().out
 
 
@@ -89,7 +88,7 @@ BLOCKED = {"after": [1], "blocked_by": [1]}
         ([task(1, "check-failed", **RED), task(2, "working", after=[1])], {"state": "running"}, []),
         ([task(1), task(2, "failed", after=[1], combined="dropped")], {}, []),
         ([task(1, combined="dropped", notes=["flaky"]), task(2, denied=["a"], kept=["b"])], {}, []),
-        ([task(1, combined="dropped", reason="contains-dropped"), task(2, combined="breaks-check")], {}, ["2", "1"]),
+        ([task(1, combined="dropped"), task(2, combined="breaks-check")], {}, ["2"]),
         ([task(1, settled=True), task(2, notes=["tests-changed"]), task(3, caveat="Not done: a")], {}, ["3", "2", "1"]),
         ([task(1, "no-change"), task(2, "cancelled"), task(3, "cancelled")], {}, ["2 3", "1"]),
         ([task(n, "check-failed", cause=f"{n // 4} failed") for n in range(1, 5)], {}, ["1-3", "4"]),
@@ -112,6 +111,10 @@ def test_open_decisions_are_listed_apart_and_a_held_branch_is_not_offered(capsys
         task(7, needs_person="publish it"),
         task(8, decision="accepted", notes=["needs-own-tests"]),
         task(9, decision="accepted", overwrites=["db"], saved_in="/shop/.git/copies"),
+        task(10, decision="held", to_decide=["lines"], changed_lines=patch.replace("t.py", "mine.py")),
+        task(11, decision="held", collisions=["App.py"]),
+        task(12, decision="undone", to_decide=["undone"]),
+        task(13, decision="unverified", to_decide=["unverified"], verification=Verification(missing="no-verdict")),
     )
     run.summary.combined = run.summary.combined.held()
     text = printed(capsys, run)
@@ -124,6 +127,22 @@ def test_only_a_finished_branch_that_passes_is_offered_for_a_merge(capsys, state
     run = view(task(1), state=state)
     run.summary.combined.check = check
     assert "git merge" not in printed(capsys, run)
+
+
+def test_the_advice_follows_from_the_users_branch(capsys, snapshot):
+    positions = [
+        ("below", {"is_checked_out": False}),
+        ("moved", {"behind": 2, "conflicts": ["a.py"]}),
+        ("moved", {"behind": 1, "conflicts": [], "is_checked_out": False}),
+        ("moved", {"lost": ["1234567 Add the key"]}),
+        ("gone", {}),
+        ("unknown", {}),
+        ("merged", {}),
+        ("merged", {"rest": frozenset([2])}),
+    ]
+    texts = [printed(capsys, view(task(1)), standing, **fields) for standing, fields in positions]
+    assert ["git merge" in text for text in texts] == [standing == "below" for standing, _ in positions]
+    snapshot("advice", "\n".join(text.rpartition("\n\n")[2] for text in texts))
 
 
 def test_a_task_shows_every_answer_and_all_output_only_of_a_failure(capsys):

@@ -10,7 +10,7 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.runs.laptop.fetching import Review
 from fleettrio.schema.base import Done
 from fleettrio.schema.runs import Changes, Combined
-from tests.support.run_views import task, view
+from tests.support.run_views import results, task, view
 
 
 @pytest.fixture
@@ -20,6 +20,7 @@ def run(daemon, monkeypatch, tmp_path):
     head = project.git("rev-parse", "HEAD").strip()
     run = view(task(1, commit=head), task(2, commit=head, after=[1], changes=Changes()))
     run.summary.combined = Combined()
+    daemon.answers["run.results"] = results(run.summary)
     monkeypatch.chdir(project.folder)
     monkeypatch.setattr(review.Session, "find", lambda *_: run.summary)
     monkeypatch.setattr(review, "fetch_run", lambda *_: Review(run, []))
@@ -53,6 +54,8 @@ def test_a_change_names_the_tasks_that_it_affects(cli, daemon, run, option, deta
         (["1", "--again", "2"], USAGE, []),
         (["--again", "1-2", "3"], USAGE, []),
         (["1", "--update"], USAGE, []),
+        (["1", "--drop", "--update"], USAGE, []),
+        (["1", "--accept", "--onto", "main"], USAGE, []),
         (["1", "2", "--json"], USAGE, []),
         (["--markdown", "--json"], USAGE, []),
     ],
