@@ -8,6 +8,7 @@ import contextlib
 import re
 from collections import defaultdict
 
+from fleettrio.runs.host import views
 from fleettrio.runs.model.records import RunError
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
@@ -74,7 +75,7 @@ class EventfulNight:
         self.review = None
 
     def play(self, events):
-        """Go through the events, follow the advice, and then accept all. The run must end with exit code 0."""
+        """Go through the events, follow the advice, drop what has failed, and accept all. The run must end with exit code 0."""
         try:
             for event in events:
                 if not (self.review or event in ("takeover", "repair", "dead_verifier")):
@@ -84,6 +85,7 @@ class EventfulNight:
                 self._look(self.laptop.review())
 
             self.log.append("--- the end")
+            self._drop_failed_follow_ups()
             self._bring_up_to_date()
             if self.review.view.summary.exit_code:
                 self.accept()
@@ -173,6 +175,16 @@ class EventfulNight:
                     self.truth.rejected.add(f"draft{step}")
                     text += f" Remove draft{step}."
                 self.laptop.change("again", n, text=text)
+
+    def _drop_failed_follow_ups(self):
+        """An agent that omits a part fails its check if it has been given the test of that gap."""
+        for task in (task for task in self.review.view.tasks if task.state == "check-failed"):
+            assert self.agent == "omits"
+            [text] = views.detail(self.night.store, task.n).follow_ups
+            self.truth.required[_step(task.title)].difference_update(re.findall(r"provide (lib/\w+)", text))
+            self.truth.rejected.difference_update(re.findall(r"Remove (draft\d)", text))
+            self.laptop.change("drop", task.n)
+            self._look(self.laptop.review())
 
     def _advised(self):
         self._bring_up_to_date()

@@ -12,7 +12,7 @@ from fleettrio.runs.host.views import summary_of
 from fleettrio.runs.model.judge import Judgement
 from fleettrio.runs.model.patches import Patch
 from fleettrio.runs.model.prompts import REST
-from fleettrio.runs.model.records import SUCCEEDED, Run, Task
+from fleettrio.runs.model.records import SUCCEEDED, Evidence, Run, Task
 from fleettrio.runs.model.verification import gaps_of
 from fleettrio.runs.model.verification_prompts import describe_gaps
 from fleettrio.runs.reading.equal_items import context_of
@@ -95,6 +95,9 @@ def _parts_of(store: RunStore, judgement: Judgement, task: Task) -> list[Part]:
     parts[-1].gaps = [gap_tests(store, each, task.n) for each in undecided_gaps(store, judgement, task.n)]
     parts[-1].failure = task.last_failure
 
+    if task.is_settled and task.n in evidence.commits and evidence.tip == run.combined.commit:
+        parts.append(_settled_part(run, evidence, task.n))  # HEAD may get the task's own branch, which lacks that
+
     for repair in (store.task(node.n) for node in verdicts.repairs(task.n)):  # HEAD may get the task without it
         for patch in repair.patches:
             parts.append(_part(run, repair, patch, task.n, [describe_gaps(gaps_of(repair, [task.n]))]))
@@ -114,6 +117,14 @@ def _requests_of(run: Run, task: Task, open_kinds: list[str]) -> list[Part]:
         parts.append(Part(n=task.n, key="", state="open", follow_ups=texts[answered:]))
         parts[-1].state = "no-change" if task.state == "no-change" else "open"
     return parts
+
+
+def _settled_part(run: Run, evidence: Evidence, n: int) -> Part:
+    """Return a task's commit in the series."""
+    commits = [run.head, *evidence.commits.values()]
+    commit = evidence.commits[n]
+    parent = commits[commits.index(commit) - 1]
+    return Part(n=n, key="", state="succeeded", origin=parent, commit=commit, final=evidence.tip, carriers=[commit])
 
 
 def _part(run: Run, task: Task, patch: Patch, n: int, follow_ups: list[str]) -> Part:
