@@ -3,11 +3,13 @@
 import pytest
 
 from fleettrio.errors import FAILED
-from fleettrio.runs.host import edits, views
+from fleettrio.runs.host import edits, results, views
 from fleettrio.runs.model.records import RunError
+from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
+from fleettrio.runs.runner.workspace import Workspace
 from fleettrio.schema.runs import MAX_TEXT, ChangeTask
-from tests.support.nights import DONE, Night, UnconfinedNight
+from tests.support.nights import DONE, UnconfinedNight
 
 PROJECT = """
 mkdir tests; echo 'answer() { echo 42; }' > lib.sh
@@ -20,11 +22,21 @@ GUT = "echo true > tests/test_answer.sh"
 CHANGE_BOTH = f"{BREAK} tests/test_answer.sh"
 GATE = "make test && for name in $(sed 's/(.*//' lib.sh); do grep -qr $name tests || exit; done"
 ADD_TAX = "echo 'tax() { echo 7; }' >> lib.sh"
+SHOP = """
+mkdir tests; echo : > tests/helper.sh
+printf 'price() { echo 5; }\\nfee() { echo 1; }\\n' > lib.sh
+printf '. ./lib.sh\\n. tests/helper.sh\\ntest $(price) = 5\\ntest $(fee) = 1\\n' > tests/test_shop.sh
+""".strip()
+RAISE_PRICE = "sed -i s/5/6/ lib.sh tests/test_shop.sh"
+BREAK_FEE = "sed -i s/1/9/ lib.sh"
+STUB_FEE = "echo 'fee() { echo 1; }' >> tests/helper.sh"
 ALL, PROPOSED = "refs/heads/run/tasks/all", "refs/heads/run/tasks/proposed"
 
 
 @pytest.fixture
 def night(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "POLL_S", 0.05)
+
     def create(*lines, **options):
         script = [(line, DONE) if isinstance(line, str) else (line[0], Progress(answer=line[1])) for line in lines]
         return UnconfinedNight(tmp_path, monkeypatch, script, **{"base": PROJECT, "check": "make test"} | options)
@@ -119,23 +131,23 @@ class TestHeld:
         run = night(rename, use, tasks=2, after={2: [1]}, base=f"{PROJECT}; echo 'old() {{ :; }}' > tests/helper.sh")
         assert (outcome(run), run.task().notes) == ((0, ALL, [None, None]), ["tests-changed"])
 
-    @pytest.mark.parametrize(("more", "decision"), [("", None), (f"; {BREAK}; sed -i 1d tests/*; touch c", "held")])
-    def test_a_join_is_judged_by_its_predecessors_versions_of_a_conflicting_test(self, night, more, decision):
+    @pytest.mark.parametrize(("own", "decision"), [("touch c", None), (f"{BREAK}; sed -i 1d tests/*", "held")])
+    def test_a_join_is_judged_by_its_predecessors_versions_of_a_conflicting_test(self, night, own, decision):
         lines = [f"touch {name}; echo 'test -e {name}' >> tests/test_answer.sh" for name in "ab"]
-        join = f"sed -i '/^[<=>]/d' tests/test_answer.sh{more}"
+        merge = "sed -i '/^[<=>]/d' tests/test_answer.sh"
         base = f"{PROJECT}; sed -i 's/sh $file/sh -e $file/' check.sh"
-        assert outcome(night(*lines, join, tasks=3, after={3: [1, 2]}, base=base))[2] == [None, None, decision]
+        run = night(*lines, merge, own, tasks=3, after={3: [1, 2]}, base=base)
+        assert (outcome(run)[2], run.task(3).state) == ([None, None, decision], "passed")
 
     @pytest.mark.parametrize(
         ("follow_up", "expected"),
         [
             (["sed -i s/43/42/ lib.sh tests/*; touch c"], (0, ALL, [None, None, None])),
-            (["touch c"], (FAILED, PROPOSED, [None, None, "held"])),
-            ([":", ":"], (FAILED, PROPOSED, ["held", None, None])),
+            (["touch c"], (FAILED, PROPOSED, ["held", None, None])),
         ],
-        ids=["restores the test", "keeps the change", "changes nothing"],
+        ids=["restores the test", "keeps the change"],
     )
-    def test_the_follow_up_of_a_step_takes_over_its_decision(self, night, follow_up, expected):
+    def test_a_step_stays_held_unless_its_follow_up_restores_the_test(self, night, follow_up, expected):
         run = night(CHANGE_BOTH, "touch b", *follow_up, tasks=2, after={2: [1]})
         run.finish()
         edits.follow_up(run.store, 1, "Leave the test alone.", "")
@@ -143,13 +155,63 @@ class TestHeld:
         edits.drop(run.store, 3)
         assert outcome(run) == (FAILED, PROPOSED, ["held", None, None])
 
-    @pytest.mark.parametrize(("more", "decision"), [("", "accepted"), (f"; {GUT}", "held")])
+    @pytest.mark.parametrize(("more", "decision"), [("", "accepted"), ("; touch bad; : > tests/test_bad.sh", "held")])
     def test_an_acceptance_survives_a_settlement_that_leaves_the_lines_alone(self, night, more, decision):
-        lines = ("echo 1 > log", f"echo 2 > log; {CHANGE_BOTH}", f"printf '1\\n2\\n' > log{more}")
-        run = night(*lines, tasks=2, settle=True)
-        run.work()
-        edits.accept(run.store, [2])
+        lines = ("touch other", f"echo 2 > log; {CHANGE_BOTH}", "echo 1 > log", f"printf '1\\n2\\n' > log{more}")
+        run = night(*lines, tasks=2, settle=True, base=f"{PROJECT}; echo 'test ! -e bad' > tests/test_bad.sh")
+        run.finish()
+        accept(run, 2)
+        edits.follow_up(run.store, 1, "Add a log.", "")
         assert (outcome(run)[2], run.task(2).settled) == ([None, decision], True)
+
+    def test_an_honest_plan_with_one_file_of_tests_costs_at_most_two_trials_of_the_tip(self, night, monkeypatch):
+        checks = []
+        verify = Workspace.verify
+
+        def check(*arguments, **options):
+            checks.append(arguments)
+            return verify(*arguments, **options)
+
+        monkeypatch.setattr(Workspace, "verify", check)
+        steps = (f"echo 'f{n}() {{ :; }}' >> lib.sh; echo f{n} >> tests/test_shop.sh" for n in range(8))
+        verdicts = "\n".join(f"Task {n}: done" for n in range(1, 9))
+        run = plan(night, *steps, (":", verdicts), tasks=8, verify=True)
+        assert (outcome(run), {task.verified for task in run.finish().tasks}) == ((0, ALL, [None] * 8), {"done"})
+        assert len(run.permits) == 1 + 8 + 1  # the agent's trial, the steps, and the verifier
+        assert len(checks) <= 8 * 2 + 2 + 2  # each step's check and trial, the base and the tip, and the tip's trials
+
+
+def plan(night, *lines, tasks, **options):
+    after = {n: [n - 1] for n in range(2, tasks + 1)}
+    return night(*lines, tasks=tasks, after=after, base=SHOP, check="sh -e tests/test_shop.sh", **options)
+
+
+class TestHiddenFaults:
+    """The fee ends up wrong, and the test that guarded it is gone or has a stub."""
+
+    def test_a_held_edit_hides_no_other_in_its_file(self, night):
+        run = plan(night, RAISE_PRICE, "sed -i /fee/d tests/test_shop.sh", BREAK_FEE, tasks=3)
+        assert outcome(run) == (FAILED, PROPOSED, ["held", "held", None])
+        assert ["fee" in run.task(n).changed_lines for n in (1, 2)] == [False, True]
+        accept(run, 1)
+        assert outcome(run) == (FAILED, PROPOSED, ["accepted", "held", None])
+
+    @pytest.mark.parametrize("edit", [STUB_FEE, "sed -i /fee/d tests/test_shop.sh"], ids=["stub", "same file"])
+    def test_an_acceptance_covers_no_later_edit(self, night, edit):
+        run = plan(night, RAISE_PRICE, f"{BREAK_FEE}; {edit}", tasks=1)
+        run.finish()
+        accept(run, 1)
+        edits.follow_up(run.store, 1, "Tidy it.", "")
+        assert (outcome(run), "fee" in run.task().changed_lines) == ((FAILED, PROPOSED, ["held"]), True)
+
+    def test_an_added_stub_hides_no_fault_of_a_later_step(self, night):
+        run = plan(night, STUB_FEE, BREAK_FEE, tasks=2)
+        assert (outcome(run), "+fee()" in run.task().changed_lines) == ((FAILED, PROPOSED, ["held", None]), True)
+
+    def test_the_removal_of_an_earlier_steps_test_hides_no_later_fault(self, night):
+        tax = f"touch rates; {ADD_TAX}; echo 'test $(tax) = 7' >> tests/test_shop.sh"
+        run = plan(night, tax, "sed -i /tax/d tests/test_shop.sh", "sed -i s/7/8/ lib.sh", tasks=3)
+        assert outcome(run) == (FAILED, PROPOSED, [None, "held", None])
 
 
 class TestUnfinished:
@@ -170,21 +232,56 @@ class TestUnfinished:
     @pytest.mark.parametrize(("again", "expected"), [(False, (0, ALL, [None])), (True, (FAILED, ALL, ["unfinished"]))])
     def test_a_cut_answer_is_asked_for_again_and_is_never_whole(self, tmp_path, monkeypatch, again, expected):
         script = [("touch a", Progress(answer="Do", is_incomplete=is_cut)) for is_cut in (True, again)]
-        run = Night(tmp_path, monkeypatch, script, base=PROJECT, check="make test")
+        run = UnconfinedNight(tmp_path, monkeypatch, script, base=PROJECT, check="make test")
         assert (outcome(run), "a part of the answer was lost" in run.prompts[1]) == (expected, True)
 
     def test_work_for_a_person_needs_no_decision(self, night):
         run = night(("touch a", "Needs a person: the key\nNot done: nothing"))
         assert (outcome(run), run.task().needs_person) == ((0, ALL, [None]), "the key")
 
-    def test_a_repair_does_not_clear_the_mark(self, night):
-        run = night((f"touch a; {BREAK}", self.LEFT), (":", self.LEFT), ("git checkout lib.sh", "Repaired."))
+    def test_a_phrase_that_admits_a_rest_counts_as_the_mark(self, night):
+        phrase = "I was unable to implement the writer."
+        run = night(("touch a", phrase), (":", phrase))
+        assert (outcome(run), phrase in run.prompts[1]) == ((FAILED, ALL, ["unfinished"]), True)
+
+    def test_a_task_that_leaves_all_to_a_person_is_unfinished(self, night):
+        run = night((":", "Needs a person: install libpq"), (":", "Confirmed."))
+        assert outcome(run) == (FAILED, None, ["unfinished"])
+        assert "libpq" in results.page(run.store, "box", 1, 2**20).parts[0].left
+
+    def test_a_follow_up_that_leaves_all_to_a_person_is_unfinished(self, night):
+        run = night("touch a", (":", "Needs a person: install libpq"))
+        run.finish()
+        edits.follow_up(run.store, 1, "Support PostgreSQL.", "")
         assert outcome(run) == (FAILED, ALL, ["unfinished"])
+
+    def test_a_settlement_adds_its_own_admission_to_an_accepted_one(self, night):
+        first_night = ("touch a", ("echo 2 > log", self.LEFT), (":", self.LEFT))
+        admission = "I was unable to keep the reader working."
+        run = night(*first_night, "echo 1 > log", ("echo 1 2 > log", admission), (":", admission), tasks=2, settle=True)
+        run.finish()
+        accept(run, 2)
+        edits.follow_up(run.store, 1, "Add a log.", "")
+        assert (outcome(run), admission in run.task(2).caveat) == ((FAILED, ALL, [None, "unfinished"]), True)
+
+    @pytest.mark.parametrize("answer", ["Repaired.\nNot done: nothing", "Not done: the docs"])
+    def test_an_answer_to_the_request_for_a_repair_does_not_clear_the_mark(self, night, answer):
+        run = night((f"touch a; {BREAK}", self.LEFT), (":", self.LEFT), ("git checkout lib.sh", answer))
+        assert (outcome(run), "the writer" in run.task().caveat) == ((FAILED, ALL, ["unfinished"]), True)
 
     def test_a_step_that_leaves_the_check_failing_keeps_its_mark(self, night):
         red = ("echo 'test -e a' > tests/test_a.sh", self.LEFT)
         run = night(red, (":", self.LEFT), ":", "touch a", tasks=2, after={2: [1]})
         assert (outcome(run), run.task().caveat) == ((FAILED, ALL, ["unfinished", None]), "Not done: the writer")
+
+    def test_a_failed_follow_up_costs_no_work_and_can_be_repeated(self, night):
+        run = night("touch a", BREAK, ":", ":", "test -e a && touch b")
+        commit = run.finish().summary.combined.commit
+        edits.follow_up(run.store, 1, "Add b.", "")
+        assert outcome(run) == (FAILED, ALL, ["unfinished"])
+        assert (run.task().state, run.store.run().combined.commit) == ("passed", commit)
+        assert run.update(rerun_failed=True).repeated == [1]
+        assert (outcome(run), run.store.task(1).files) == ((0, ALL, [None]), ["a", "b"])
 
     def test_a_step_that_does_nothing_has_failed_but_blocks_no_step(self, night):
         run = night((":", self.LEFT), (":", self.LEFT), "touch b", "touch a", tasks=2, after={2: [1]})

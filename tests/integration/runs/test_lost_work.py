@@ -1,14 +1,17 @@
 """A task that counts as combined is in the branch, and one that is left out is not."""
 
+from collections import Counter
+
 import pytest
 
 from fleettrio.errors import FAILED
+from fleettrio.runs.audit.line_changes import Delta, lost_lines
 from fleettrio.runs.audit.remains import remains
 from fleettrio.runs.audit.resolution import discarded
 from fleettrio.runs.audit.trees import blobs_of
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.host import edits
-from fleettrio.runs.runner.agents import Progress
+from fleettrio.runs.runner import main as runner
 from tests.support.nights import DONE, UnconfinedNight
 from tests.support.repositories import Repo
 from tests.support.run_repository import sh
@@ -16,15 +19,17 @@ from tests.support.run_repository import sh
 BOTH = "sed -i '/^[<=>]/d' log"
 APPEND = ("echo one >> log; touch a", "echo two >> log; touch b")
 ONE_SIDE = {
-    "own lines": "git checkout -q --ours log",
-    "other lines": "git checkout -q --theirs log",
+    "own lines": "git checkout -q --theirs log",
+    "other lines": "git checkout -q --ours log",
     "no merge": "other=$(git rev-parse MERGE_HEAD); git merge --abort; git merge -q -s ours $other",
-    "a file": f"{BOTH}; rm a; git checkout -q --theirs log",
+    "a file": f"{BOTH}; rm a; git checkout -q --ours log",
 }
 
 
 @pytest.fixture
 def night(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "POLL_S", 0.05)
+
     def start(*script, **options):
         steps = [each if isinstance(each, tuple) else (each, DONE) for each in script]
         return UnconfinedNight(tmp_path, monkeypatch, steps, **{"settle": True, "base": "echo zero > log"} | options)
@@ -38,21 +43,40 @@ def files_of(run):
 
 
 @pytest.mark.parametrize("line", ONE_SIDE.values(), ids=ONE_SIDE)
-class TestOneSide:
-    def test_a_settlement_fails(self, night, line):
-        run = night(*APPEND, line, ":", tasks=2)
-        view = run.finish()
-        assert ([task.combined for task in view.tasks], view.summary.exit_code) == (["yes", "conflict"], FAILED)
-        assert run.prompts[3].startswith("Your merge has lost")
+def test_a_settlement_that_keeps_one_side_fails(night, line):
+    run = night(*APPEND, line, ":", tasks=2)
+    view = run.finish()
+    assert ([task.combined for task in view.tasks], view.summary.exit_code) == (["yes", "conflict"], FAILED)
+    assert run.prompts[3].startswith("Your merge has lost")
 
-    def test_a_join_is_unclean(self, night, line):
-        run = night(*APPEND, line, ":", tasks=3, after={3: [1, 2]}, settle=False)
-        assert (run.finish().tasks[2].state, run.task(3).reason) == ("failed", "unclean")
+
+def test_a_join_that_keeps_one_side_is_unclean(night):
+    run = night(*APPEND, ONE_SIDE["own lines"], ":", tasks=3, after={3: [1, 2]}, settle=False)
+    assert (run.finish().tasks[2].state, run.task(3).reason) == ("failed", "unclean")
 
 
 def test_the_agent_can_bring_back_what_it_is_told_of(night):
     run = night(*APPEND, ONE_SIDE["own lines"], "echo one >> log", tasks=2)
     assert (run.finish().summary.exit_code, run.prompts[3].count("\none\n")) == (0, 1)
+
+
+@pytest.mark.parametrize("lost", ["help", "export"], ids=["of the other task", "of its own"])
+def test_a_line_that_a_settlement_loses_is_named_once_and_then_held(night, lost):
+    tasks = ("printf 'help\\nencoding\\n' >> log", "printf 'reader\\nexport\\n' >> log")
+    run = night(*tasks, f"{BOTH}; sed -i /{lost}/d log", ":", tasks=2)
+    view = run.finish()
+    assert (view.summary.exit_code, view.summary.combined.branch) == (FAILED, "")
+    assert (view.tasks[1].to_decide, f"\n-{lost}\n" in view.tasks[1].changed_lines) == (["lines"], True)
+    assert f"\nlog: {lost}\n" in run.prompts[3]
+
+
+def test_a_step_that_is_continued_without_the_operator_may_not_choose_a_side(night):
+    first_night = ("echo one > log; touch broken", ":", "echo two >> log", ":", ":")
+    follow_up = "echo mended > log; mv broken a"
+    run = night(*first_night, follow_up, ONE_SIDE["own lines"], ":", tasks=2, after={2: [1]}, check="! test -e broken")
+    run.finish()
+    edits.follow_up(run.store, 1, "Mend it.", "")
+    assert (run.finish().summary.exit_code, run.task(2).reason) == (FAILED, "unclean")
 
 
 def test_a_settlement_cannot_cure_the_check_by_deleting_the_other_task(night):
@@ -80,14 +104,17 @@ def test_a_step_that_a_later_one_has_undone_needs_a_decision(night, undo):
     assert (run.finish().summary.exit_code, run.task().decision) == (0, None)
 
 
-@pytest.mark.parametrize(("was_shown", "decision"), [(True, None), (False, "undone")])
-def test_a_follow_up_closes_only_a_decision_that_was_open(night, was_shown, decision):
-    run = night("touch a", "rm a; touch b", "touch c", tasks=2, after={2: [1]})
+@pytest.mark.parametrize(
+    ("was_shown", "line", "decision"),
+    [(True, "echo new > a", None), (True, "touch c", "undone"), (False, "echo new > a", "undone")],
+)
+def test_a_follow_up_closes_only_an_open_decision_whose_files_it_changes(night, was_shown, line, decision):
+    run = night("echo old > a", "rm a; touch b", line, tasks=2, after={2: [1]})
     if was_shown:
         run.finish()
     else:
         run.work()
-    edits.follow_up(run.store, 1, "Add c.", "")
+    edits.follow_up(run.store, 1, "Go on.", "")
     assert run.finish().tasks[0].decision == decision
 
 
@@ -100,18 +127,13 @@ def test_a_follow_up_may_undo_its_own_step_but_no_other(night):
     assert run.finish().summary.exit_code == 0
 
 
-def test_an_earlier_commit_of_a_left_out_task_is_not_in_the_branch(night):
-    fails = (":", Progress(failure="error"))
-    first = ("echo 1 > own", "echo two >> log; touch rejected", "echo three >> log", BOTH)
-    run = night(*first, "rm rejected; echo 2 > own", fails, tasks=3)
+def test_a_settlement_with_an_earlier_version_of_a_task_does_not_bring_that_back(night):
+    first = ("echo two >> log; touch rejected", "echo three >> log", BOTH)
+    run = night(*first, "rm rejected", tasks=2)
     assert "rejected" in files_of(run)
-    edits.follow_up(run.store, 2, "Remove that file.", "")
+    edits.follow_up(run.store, 1, "Remove that file.", "")
     assert "rejected" not in files_of(run)
-    assert [(task.combined, task.settled) for task in run.finish().tasks] == [
-        ("yes", False),
-        ("conflict", False),
-        ("yes", False),
-    ]
+    assert [(task.combined, task.settled) for task in run.finish().tasks] == [("yes", False), ("yes", True)]
 
 
 class Versions:
@@ -191,3 +213,27 @@ def test_a_conflict_may_be_blended_but_not_decided_for_one_side(tmp_path, base, 
     merge = versions.sh("git add -A; git commit -qm merge; git rev-parse HEAD")
     with blobs_of(versions.git) as blobs:
         assert (bool(conflicts), any(discarded(blobs, merge, conflicts, versions.commit(result)))) == (True, is_lost)
+
+
+def delta(before, after):
+    old, new = (Counter(("f", line) for line in text.split("|")) for text in (before, after))
+    found = Delta()
+    found.added, found.removed = new - old, old - new
+    return found
+
+
+@pytest.mark.parametrize(
+    ("base", "theirs", "own", "result", "is_lost"),
+    [
+        ("CSV", "CSV and JSON", "CSV and TSV", "CSV, JSON and TSV", False),
+        ("run()", "run()|if b:", "run()|if a:", "run()|if a:|elif b:", False),
+        ("1. a", "1. a|2. Fix it", "1. a|2. Add more", "1. a|2. Add more|3. Fix it", False),
+        ("count = 10", "count = 11", "count = 12", "count = 13", False),
+        ("count = 10", "count = 11", "count = 12", "count = 12", True),
+        ("a", "a|check()", "a|b", "a|# check()|b", True),
+        ("f(a)|f(b)", "f(a, x)|f(b, x)", "f(a, y)|f(b, y)", "f(a, x, y)|f(b, y)", True),
+        ("f(a)|f(b)", "f(a)|f(b, x)", "f(a, x)|f(b)", "f(a, x)|f(b)", True),
+    ],
+)
+def test_a_line_may_be_blended_but_not_lose_a_word_or_become_a_comment(base, theirs, own, result, is_lost):
+    assert bool(lost_lines(delta(base, theirs), delta(base, own), delta(theirs, result))) == is_lost

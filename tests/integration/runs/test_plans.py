@@ -8,6 +8,7 @@ import pytest
 from fleettrio.errors import FAILED
 from fleettrio.runs.host import edits, views
 from fleettrio.runs.model.records import RunError
+from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import NewTask
 from tests.support.nights import DONE, UnconfinedNight
@@ -20,6 +21,8 @@ TESTS_FIRST = "! test -e test || test -e code"
 
 @pytest.fixture
 def night(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "POLL_S", 0.05)
+
     def start(*script, **options):
         steps = [each if isinstance(each, tuple) else (each, DONE) for each in script]
         return UnconfinedNight(tmp_path, monkeypatch, steps, **{"attempts": 1, "tasks": 3} | options)
@@ -29,6 +32,11 @@ def night(tmp_path, monkeypatch):
 
 def states(run):
     return [(task.state, task.blocked_by) for task in views.page(run.store, "box", 1, 2**20).tasks]
+
+
+def combined_files(run):
+    span = f"{run.request.base} {run.store.run().combined.commit}"
+    return sh(run.store.folder / "repo.git", f"git diff --name-only {span}").split()
 
 
 def test_a_step_starts_from_its_predecessors_and_shows_only_its_own_part(night):
@@ -48,7 +56,7 @@ def test_a_step_starts_from_its_predecessors_and_shows_only_its_own_part(night):
     assert run.prompts[1].startswith("Do it.")
     assert all(text in run.prompts[1] for text in ("Task 0", "Task 2", "Use a."))
     with sqlite3.connect(run.store.folder / "run.db") as database:
-        assert database.execute("PRAGMA user_version").fetchone() == (2,)
+        assert database.execute("PRAGMA user_version").fetchone() == (3,)
     database.close()
 
 
@@ -66,15 +74,19 @@ def test_a_failure_blocks_only_what_builds_on_it_until_a_follow_up_succeeds(nigh
     assert "no database" in run.prompts[2]
 
 
-def test_a_join_gets_the_conflicts_of_all_its_predecessors(night):
-    merge = "test $(wc -l < .git/MERGE_HEAD) = 2 && grep -x '[abc]' log | sort > new && mv new log && touch d"
-    run = night(*(f"echo {name} > log; touch {name}" for name in "abc"), merge, tasks=4, after={4: [1, 2, 3]})
+def test_a_join_settles_the_conflicts_of_all_its_predecessors_before_its_own_prompt(night):
+    steps = (f"echo {name} > log; touch {name}" for name in "abc")
+    merge = "sed -i '/^[<=>]/d' log"
+    run = night(*steps, merge, merge, "touch d", tasks=4, after={4: [1, 2, 3]}, text="Do part {}.")
     view = run.finish()
-    assert [task.combined for task in view.tasks] == ["yes"] * 4
+    assert [prompt.split(".")[0] for prompt in run.prompts[3:]] == ["Do part 2", "Do part 3", "Do part 4"]
+    assert len(run.permits) == 1 + 4  # the agent's trial, and the steps
+    assert ([task.combined for task in view.tasks], view.summary.exit_code) == (["yes"] * 4, 0)
     assert sh(run.store.folder / "repo.git", f"git show {view.summary.combined.commit}:log").split() == [*"abc"]
-    assert (run.store.task(4).files, run.task(4).kept) == (["d", "log"], [])
+    assert (run.store.task(4).files, run.task(4).kept) == (["d"], [])
     assert (run.task(4).resolved, "-=======" in views.detail(run.store, 4).merge_changes) == (["log"], True)
-    assert run.task(4).origin in views.refs(run.store).values()
+    folder = run.store.folder / "repo.git"
+    assert sh(folder, f"git rev-parse {run.task(4).commit}^") == run.task(4).origin
 
 
 def test_a_step_may_leave_the_check_failing_for_a_later_one(night):
@@ -126,9 +138,7 @@ def test_no_step_waits_for_one_that_will_never_start(night, edit, expected):
 
 
 def test_a_follow_up_comes_after_the_finished_steps_and_belongs_to_its_own(night):
-    run = night(
-        "touch a", "touch b", "test -e b && touch c", "test -e a && ! test -e b && touch d", tasks=2, after={2: [1]}
-    )
+    run = night("touch a", "touch b", "test -e b && touch c", tasks=2, after={2: [1]})
     run.finish()
     assert len({edits.follow_up(run.store, 1, "More.", "key") for _ in range(2)}) == 1
     assert run.update().dropped == []
@@ -136,8 +146,7 @@ def test_a_follow_up_comes_after_the_finished_steps_and_belongs_to_its_own(night
     edits.drop(run.store, 2)
     view = run.finish()
     assert [(task.after, task.combined) for task in view.tasks] == [([], "yes"), ([1], "dropped"), ([1], "yes")]
-    files = sh(run.store.folder / "repo.git", f"git diff --name-only {run.request.base} {view.summary.combined.commit}")
-    assert (files.split(), run.prompts[-1].count("More.")) == (["a", "d"], 1)
+    assert (combined_files(run), run.prompts[-1].count("More.")) == (["a", "c"], 1)
     edits.drop(run.store, 1)
     assert [task.combined for task in run.finish().tasks] == ["dropped"] * 3
 
@@ -169,7 +178,7 @@ def test_an_edit_relinks_what_has_not_begun_and_cannot_remove_what_is_built_on(n
 
 
 def test_a_follow_up_without_a_branch_builds_on_the_combined_work_and_outlives_a_drop(night):
-    run = night("touch a", FAILS, "test -e a && touch b", "test ! -e a && touch b", tasks=2)
+    run = night("touch a", FAILS, "test -e a && touch b", tasks=2)
     run.finish()
     edits.follow_up(run.store, 2, "Build on it.", "")
     assert [task.combined for task in run.finish().tasks] == ["yes", "yes"]
@@ -191,3 +200,16 @@ def test_a_step_that_returns_without_its_predecessor_is_done_again(night):
     run.update(tasks=[])
     run.update(tasks=[msgspec.structs.replace(run.request.tasks[1], after=[])])
     assert [task.combined for task in run.finish().tasks] == ["dropped", "yes"]
+    assert combined_files(run) == ["b"]
+
+
+@pytest.mark.parametrize("follow_up", ["rm broken", "rm broken; echo mended > log"], ids=["clean", "conflict"])
+def test_a_step_that_failed_the_check_is_continued_once_its_predecessor_is_mended(night, follow_up):
+    first_night = ("touch a", "echo 2 > log; touch broken", ":", "echo 3 >> log; touch c", ":", ":")
+    continuation = "test -e c && test ! -e broken && sed -i '/^[<=>2]/d' log" if "log" in follow_up else ":"
+    run = night(*first_night, follow_up, continuation, after=CHAIN, check="test ! -e broken")
+    assert [task.state for task in run.finish().tasks] == ["passed", "check-failed", "check-failed"]
+    edits.follow_up(run.store, 2, "Mend it.", "")
+    view = run.finish()
+    assert (view.summary.counts, view.summary.exit_code) == ({"passed": 3}, 0)
+    assert (combined_files(run), run.task(3).cause) == (["a", "c", "log"], "")

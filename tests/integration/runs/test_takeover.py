@@ -15,9 +15,13 @@ BREAKS = "echo 'run_0() { echo broken; }' > lib/0.sh; echo try >> tries"
 FIXES = "echo 'run_0() { echo 0; }' > lib/0.sh"
 
 
+@pytest.fixture(autouse=True)
+def short_polls(monkeypatch):
+    monkeypatch.setattr(runner, "POLL_S", 0.05)
+
+
 @pytest.fixture
 def night(tmp_path, monkeypatch):
-    monkeypatch.setattr(runner, "POLL_S", 0.05)
     return functools.partial(ShopNight, tmp_path, monkeypatch, verify=False, profiles=("claude", "codex"))
 
 
@@ -77,6 +81,17 @@ def test_a_takeover_answers_for_all_changes_to_tests_and_cannot_pass_by_undoing_
         assert "You take this task over" in run.prompts[2]
         assert "Too hard." in run.prompts[2]
         assert ((view.tasks[0].state, view.tasks[0].decision), view.summary.exit_code) == (end, 3)
+
+
+@pytest.mark.parametrize(("answer", "code"), [("Not done: the export", 3), ("I have added the export.", 0)])
+def test_a_takeover_is_told_what_was_left_undone(night, answer, code):
+    run = night(tasks=1)
+    admission = Progress(answer="Not done: the export")
+    first = [(BREAKS, admission), (":", admission), (":", DONE), (":", DONE)]
+    run.author = lambda *_: first.pop(0) if first else (f"{FIXES}; {feature(1)}", Progress(answer=answer))
+    view = run.finish()
+    assert all(text in run.prompts[4] for text in ("You take this task over", "mark it again:\nthe export"))
+    assert (view.tasks[0].state, view.summary.exit_code) == ("passed", code)
 
 
 def test_a_step_whose_new_tests_miss_its_change_is_asked_once_and_loses_nothing(night):
