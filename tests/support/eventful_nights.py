@@ -75,7 +75,7 @@ class EventfulNight:
         self.review = None
 
     def play(self, events):
-        """Go through the events, follow the advice, drop what has failed, and accept all. The run must end with exit code 0."""
+        """Go through the events, follow the advice, drop what has failed, and accept all. Exit code 0 must follow."""
         try:
             for event in events:
                 if not (self.review or event in ("takeover", "repair", "dead_verifier")):
