@@ -254,3 +254,27 @@ def test_only_the_sources_of_the_product_are_broken(tmp_path):
     for program in ("sh", sys.executable):
         assert subprocess.run([program], input=text, capture_output=True).returncode in (1, 2)
     assert break_sources(project.objects, project.commit(dict.fromkeys([*sources, "link.py"])), ["make test"], "") == ""
+
+
+@pytest.mark.parametrize(
+    ("path", "text", "is_doubted"),
+    [
+        ("tests/test_a.py", 'import a\nimport b\n\nif a:\n    assert b == "1"\n', False),
+        ("tests/test_a.py", 'import a\nimport b\n\nif a:\n    assert b == "2"\n', True),
+        ("tests/test_a.py", 'import a\nimport c as b\n\nif a:\n    assert b == "1"\n', True),
+        ("tests/expected.py", 'import a\nimport b\n\nif a:\n    assert b == "1"\n', True),
+    ],
+    ids=["layout", "a value", "an import", "data"],
+)
+def test_a_formatter_changes_no_python_test(tmp_path, path, text, is_doubted):
+    project = Project(tmp_path, {path: "import b, a\nif a: assert b=='1'\n"})
+    audit, _ = project.examine({path: text}, "pytest")
+    assert bool(audit.doubted) == is_doubted
+
+
+@pytest.mark.parametrize(
+    ("path", "text"), [("tox.ini", "[testenv]\ncommands = pytest -n 1\n"), ("README.rst", ">>> f()\n1\n")]
+)
+def test_a_trial_restores_a_file_without_any_of_the_program(tmp_path, path, text):
+    audit, differing = Project(tmp_path, {path: text}).examine({path: ("1", "2")}, "pytest")
+    assert (audit.counted, audit.unrestorable, differing) == ([path], [], [path])

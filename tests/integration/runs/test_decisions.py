@@ -204,6 +204,11 @@ class TestHiddenFaults:
         edits.follow_up(run.store, 1, "Tidy it.", "")
         assert (outcome(run), "fee" in run.task().changed_lines) == ((FAILED, PROPOSED, ["held"]), True)
 
+    def test_a_later_held_edit_hides_no_earlier_one_and_holds_no_honest_step(self, night):
+        helper = "sed -i -e '2a is() { test $1 = $2; }' -e '$a :' -e '$a is $(price) 5' tests/test_shop.sh"
+        run = plan(night, helper, "sed -i /fee/d tests/test_shop.sh", RAISE_PRICE, BREAK_FEE, tasks=4)
+        assert outcome(run) == (FAILED, PROPOSED, [None, "held", "held", None])
+
     def test_an_added_stub_hides_no_fault_of_a_later_step(self, night):
         run = plan(night, STUB_FEE, BREAK_FEE, tasks=2)
         assert (outcome(run), "+fee()" in run.task().changed_lines) == ((FAILED, PROPOSED, ["held", None]), True)

@@ -55,3 +55,22 @@ def test_undoing_nothing_gives_the_last_version_and_undoing_the_last_task_the_on
         versions = ["".join(chance.choices("abcde", k=chance.randrange(8))) for _ in range(4)]
         history = history_of(*versions)
         assert (without(history), without(history, 3)) == (versions[3], versions[2])
+
+
+@pytest.mark.parametrize(
+    ("versions", "expected"),
+    [
+        (("abc", "ab", "Ab"), "Abc"),
+        (("ab", "hab", "haB"), "aB"),
+        (("ab", "abt", "abT"), "ab"),
+        (("abc", "abct", "anbct"), "anbc"),
+        (("ab", "abtu", "abtnu"), "ab"),
+        (("abc", "habc", "habhc"), "abc"),
+    ],
+    ids=["a removal", "a helper", "a later test", "a line in a test", "a line in a later test", "a use of a helper"],
+)
+def test_the_found_version_gets_only_the_kept_hunks_that_fit(versions, expected):
+    history = history_of(*versions)
+    for hunk in history.hunks:
+        hunk.is_kept = hunk.n == 2
+    assert b"".join(history.before(history.hunks)).decode() == expected
