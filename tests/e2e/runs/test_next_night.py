@@ -70,7 +70,7 @@ def test_the_hints_work_after_head_has_moved(host, repo, run, tmp_path):
     (tmp_path / "go").touch()
     done = run(text, "--rerun-failed")
     assert (done.code, "git merge" in done.text, review(host, repo)[1]["behind"]) == (FAILED, False, 2)
-    assert "it lacks 2 commits of main; they merge without a conflict" in done.text
+    assert "it lacks 2 commits of main\n" in done.text
     repo.commit(2, "lead", README_md="mine\n")
     advice = host.cli("review", cwd=repo.folder).text
     assert "they conflict in README.md" in advice

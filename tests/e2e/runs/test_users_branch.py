@@ -38,7 +38,7 @@ def test_a_branch_that_has_moved_needs_an_update_even_without_a_conflict(box, re
     assert run(box, repo, ["DO: touch caller MERGE: touch adapter"], "--check", check, "--wait").code == 0
     repo.commit(0, "lead", renamed="x")
     assert advice(box, repo) == (FAILED, [UPDATE])
-    assert advice(box, repo, "--update") == (0, [MERGE])
+    assert advice(box, repo, "--update") == (0, ["fleettrio review 1", MERGE])
     assert merge(repo) == ["adapter", "caller"]
     repo.commit(1, "lead", later="x")
     assert advice(box, repo) == (0, ["fleettrio prune --yes"])
