@@ -9,7 +9,7 @@ from fleettrio.cli.runs.session import Session
 from fleettrio.git.projects.pieces import persist
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.host.edits import merged_error
-from fleettrio.runs.laptop.branch_updates import position_of
+from fleettrio.runs.laptop.branch_updates import current_branch, position_of
 from fleettrio.runs.laptop.fetching import read_run
 from fleettrio.runs.laptop.results import fetch_results
 from fleettrio.runs.model.follow_ups import LEFT_OUT
@@ -22,6 +22,9 @@ def check_not_merged(
     session: Session, repo: ScratchRepository, run: RunSummary, numbers: list[int], again: str
 ) -> None:
     """Refuse a drop, or a new start, of work that the caller's branch has, since neither could take it out again."""
+    if repo.head == run.head and current_branch(repo) == run.branch:  # the host knows what that commit has
+        return
+
     results = fetch_results(functools.partial(persist, session.call), repo, run.host, run.id)
     position = position_of(repo, results.summary, results)
     if not (merged := set(filter(position.has, numbers))):
