@@ -82,6 +82,11 @@ def paths_of(git: Git, spans: Iterable[Span]) -> set[str]:
     return {one.path for span in spans for one in git.changes("diff-tree", span.start, span.end)}
 
 
+def is_whole_file(line: WrongLine) -> bool:
+    """Return whether a line only stands for the existence of its file."""
+    return line.text.startswith(_EXISTS)
+
+
 def lost_lines(theirs: Delta, own: Delta, result: Delta) -> list[WrongLine]:
     """Return the lines that `theirs` adds and `result` removes. `result` is `own`, as it was applied after `theirs`."""
     own_lines, result_lines = own.net_lines(), result.net_lines()

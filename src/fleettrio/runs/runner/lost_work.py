@@ -8,6 +8,7 @@ from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.line_changes import (
     delta_of,
     invented_lines,
+    is_whole_file,
     lost_lines,
     paths_of,
     returned_lines,
@@ -130,9 +131,11 @@ def lost_in_own_merge(git: Git, task: Task, carried: Span, commit: str) -> str:
         theirs = delta_of(blobs, [Span(carried.start, result.start)], paths_of(git, [result, carried]))
         deltas = theirs, delta_of(blobs, [carried]), delta_of(blobs, [result])
 
-    may_choose_side = len(task.follow_ups) > answered_count(task)  # the operator has asked for this turn
-    lost = [] if may_choose_side else lost_lines(*deltas)
-    return "\n".join(_described([*lost, *returned_lines(*deltas)], "other work"))
+    if len(task.follow_ups) > answered_count(task):  # the operator's follow-up may choose a side, and keep a file
+        wrong = [line for line in returned_lines(*deltas) if not is_whole_file(line)]
+    else:
+        wrong = lost_lines(*deltas) + returned_lines(*deltas)
+    return "\n".join(_described(wrong, "other work"))
 
 
 def lost_in_repair(git: Git, graph: Graph, repair: Task, commit: str) -> str:
