@@ -325,3 +325,13 @@ def test_erasing_a_task_erases_what_its_verification_quotes(night):
     edits.erase(run.store, 1)
     stored = (run.store.folder / "run.db").read_bytes()
     assert [text for text in (b"Print 1.", b"does not print 1", b"Completed.") if text in stored] == []
+
+
+def test_erasing_a_follow_up_erases_what_the_repair_of_its_step_quotes(night):
+    run = night(tasks=2, chain=True)
+    run.finish()
+    run.flaws[1] = "stub"
+    change(run, 1, "again", "Use hunter2.")
+    assert run.verdicts()[1] == "repaired"
+    edits.erase(run.store, 3)
+    assert b"hunter2" not in (run.store.folder / "run.db").read_bytes()

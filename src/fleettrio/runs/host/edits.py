@@ -241,7 +241,8 @@ def erase(store: RunStore, n: int) -> None:
             evidence.admissions[n] = ERASED_TEXT
         store.put_evidence(evidence)
 
-        quoting = (each for each in store.own_tasks() if n in (*each.verifies, *each.settles))
+        step = store.graph().family(n)[0]  # its verifiers and repairs get its follow-ups too
+        quoting = (each for each in store.own_tasks() if step in each.verifies or n in each.settles)
         for task in (store.task(n), *quoting):
             run.left_before.pop(task.key, None)
             task.is_erased = True

@@ -160,7 +160,7 @@ def send_branch(
     request.merged = [part.commit for part, standing in position.parts if part.commit and standing == "merged"]
     request.reverted = [part.commit for part, standing in position.parts if part.commit and standing == "reverted"]
     persist(call, "run.update", request)
-    return f"{run.host} replays the tasks on {branch}, and checks the result"
+    return f"{run.host} replays the tasks on {branch}" + (", and checks the result" if results.options.check else "")
 
 
 def branch_to_send(repo: ScratchRepository, run: RunSummary, onto: str) -> str:

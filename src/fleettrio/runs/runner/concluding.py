@@ -33,6 +33,9 @@ def gather_evidence(replayer: Replayer, series: Series, checks: Checks, *, may_t
             evidence.needed_edits = edits.needed(checks if may_try else None)
             evidence.accepted_edits = sorted(edits.accepted)
 
+    for hold in (*evidence.wrong_lines, *evidence.needed_edits):  # the user's own commits may have a secret
+        hold.lines = replayer.mask(hold.lines)
+
     if run.options.check and may_try:
         evidence.closed_gaps = _closed_gaps(replayer, series.tip, checks)
     return evidence

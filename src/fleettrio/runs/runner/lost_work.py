@@ -140,7 +140,7 @@ def lost_in_own_merge(git: Git, task: Task, carried: Span, commit: str) -> str:
 
 def lost_in_repair(git: Git, graph: Graph, repair: Task, commit: str) -> str:
     """Describe the work that a repair has removed. It may replace that of its own tasks, such as a stub."""
-    others = (node for node in graph if node.combined == "yes" and node.n not in repair.repairs)
+    others = (node for node in graph if node.combined == "yes" and node.n not in repair.after)
     with blobs_of(git) as blobs:
         return "\n".join(_lost_tasks(blobs, others, repair.footing.origin, commit))
 

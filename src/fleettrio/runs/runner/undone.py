@@ -31,9 +31,15 @@ def undone_tasks(git: Git, run: Run, graph: Graph, series: Series) -> dict[int, 
             is_merged = all(patch.fate for patch in node.patches)
             had_it, later = (run.head, links) if is_merged else (link.commit, links[at + 1 :])
             remover = _remover(blobs, node, had_it, later)
-            if remover and not (remover.n in graph.family(node.n) or node.n in remover.repairs):
+            if remover and not _may_replace(graph, remover, node):
                 undone[node.n] = remover.n
     return undone
+
+
+def _may_replace(graph: Graph, later: Node, node: Node) -> bool:
+    """Return whether a task is a follow-up or a repair of another."""
+    is_repair = bool(later.repairs) and node.n in later.after
+    return is_repair or later.n in graph.family(node.n)
 
 
 def _remover(blobs: Blobs, node: Node, had_it: str, later: list[Link]) -> Node | None:

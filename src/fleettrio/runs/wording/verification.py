@@ -33,7 +33,7 @@ def describe_verification(task: RunTask) -> str:
         repair = (
             f"the repair by {author} {_REPAIRS.get(found.repair_failure, 'has failed')}"
             if author
-            else "it has had no repair"
+            else "no repair has closed that gap"
         )
         place = f"; the failing tests are on {found.tests.branch}" if found.tests and found.tests.branch else ""
         return f"a test by {verifier} shows that a requirement is not met, and {repair}{place}"
