@@ -24,11 +24,11 @@ from fleettrio._util.files import locked, make_folder, sync_files
 from fleettrio._util.usertext import escaped
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.cleaning import check_out, layout_of, renew
-from fleettrio.runs.git.command import Git, GitError, lines
+from fleettrio.runs.git.command import Git, GitError
 from fleettrio.runs.git.git_folders import linked_worktrees
 from fleettrio.runs.git.ignored_files import IgnoredFiles
 from fleettrio.runs.git.listing import Listing, submodules_of
-from fleettrio.runs.git.objects import BRANCH, Objects, hash_name, write_durably
+from fleettrio.runs.git.objects import Objects, hash_name, write_durably
 from fleettrio.runs.git.secrets import BASE, load_secrets
 from fleettrio.runs.git.snapshots import LastSnapshot, Snapshot, Snapshotter, Start
 from fleettrio.runs.git.worktree_files import (
@@ -61,23 +61,6 @@ def begin_merge(git: Git, commit: str) -> set[str]:
     if code and not (git.cwd / ".git/MERGE_HEAD").exists():
         raise GitError(f"git cannot merge {commit} in {git.cwd}")
     return conflicts or ({"."} if code else set())  # a conflict of renamed folders has no path
-
-
-def _begin_merges(git: Git, start: Start) -> set[str]:
-    """Leave one merge of several commits in progress, which git itself refuses if they conflict."""
-    git_dir = git.cwd / ".git"
-    conflicts: set[str] = set()
-    *others, last = start.merge.split()
-    for commit in others:
-        conflicts |= begin_merge(git, commit)
-        stage(git, conflicts)
-        head = git("commit-tree", "-p", "HEAD", "-p", commit, "-m", "Merge", git("write-tree"))
-        (git_dir / BRANCH).write_text(f"{head}\n")
-        (git_dir / "MERGE_HEAD").unlink(missing_ok=True)
-    conflicts |= begin_merge(git, last)
-    (git_dir / BRANCH).write_text(f"{start.commit}\n")
-    (git_dir / "MERGE_HEAD").write_text(lines(start.given[1:]))
-    return conflicts
 
 
 def _encoded(start: Start) -> bytes:
@@ -113,10 +96,11 @@ class Checkout:
         """Make it a fresh clone of `commit` with the included files. With `warm`, keep its ignored files.
 
         With `renews`, unchanged files get new times too, for which git has to read them all. Leave the merge of the
-        commits in `merge`, which spaces separate, in progress. Nothing is durable before `prepared`.
+        commit `merge` in progress. Nothing is durable before `prepared`.
         """
         with self._locked() as git:
-            start = Start(commit, " ".join(one for one in merge.split() if not self._objects.git.contains(commit, one)))
+            has_merge = merge and not self._objects.git.contains(commit, merge)
+            start = Start(commit, merge if has_merge else "")
             try:
                 self._fill(git, start, self._forget(), warm=warm, renews=renews)
             except GitError, DamagedCheckout, PermissionError:
@@ -326,8 +310,8 @@ class Checkout:
             if mode_of(self.path, name):
                 delete(self.path / name)
         layout = layout_of(self._objects, start.commit)
-        merged = (one.path for commit in start.merge.split() for one in git.changes("diff-tree", start.commit, commit))
-        merges_attributes = any(path.endswith(".gitattributes") for path in merged)
+        merged = git.changes("diff-tree", start.commit, start.merge) if start.merge else []
+        merges_attributes = any(one.path.endswith(".gitattributes") for one in merged)
         start.attributes = layout.attributes | ({"": start.merge} if merges_attributes else {})
         check_out(git, layout, previous.reset_ns if previous.attributes == start.attributes else 0, warm=warm)
         if renews:
@@ -335,7 +319,7 @@ class Checkout:
         self._objects.lend(self.path, start.commit)
         index = shutil.copy2(self._index, self.path / ".git/index")  # git compares its time with those of the files
         if start.merge:
-            conflicts = _begin_merges(git.using(GIT_DIR=self.path / ".git", GIT_INDEX_FILE=index), start)
+            conflicts = begin_merge(git.using(GIT_DIR=self.path / ".git", GIT_INDEX_FILE=index), start.merge)
             shutil.copy2(index, self._index)
             stage(git, conflicts)
             present = (name for name in conflicts if mode_of(self.path, name))

@@ -54,7 +54,7 @@ class Start(msgspec.Struct):
 
     commit: str
     merge: str = ""
-    """The commits that are being merged into it, separated by spaces."""
+    """The commit that is being merged into it. Earlier releases have stored several, separated by spaces."""
     tree: str = ""
     """The commit, or the tree of the merge with any conflict markers. Empty until the reset is complete."""
     conflicts: dict[str, int] = {}
