@@ -1,5 +1,6 @@
 """The tutorial's fake model: write the module that a prompt asks for, and a test of it."""
 
+import re
 import sys
 from pathlib import Path
 
@@ -34,6 +35,11 @@ FOLLOW_UP = ("report", REPORT.format("{count(text)} words, longest: {longest(tex
 
 def main():
     prompt = sys.stdin.read()
+    if "Verify work that" in prompt:
+        for n in re.findall(r"=== Task (\d+) ===", prompt):
+            print(f"Task {n}: done")
+        return
+
     own = prompt.partition("Do only your own task")[0]
     (work,) = (WORK[title] for title in WORK if title in own)
     name, code, expected = FOLLOW_UP if "Print one line" in prompt else work
