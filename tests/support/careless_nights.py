@@ -106,8 +106,10 @@ class CarelessNight(RandomNight):
         before = contents(cwd)
         changelog = cwd / "CHANGES"
         if outcome == "one-side":
+            lines = set(changelog.read_text().split())
             changelog.write_text(re.sub(self.random.choice(SIDES), "", changelog.read_text()))
-            self._discarded[n] = sorted(name for name in before - contents(cwd) if name.startswith("work."))
+            gone = lines.difference(changelog.read_text().split())  # the files of those names may still be there
+            self._discarded[n] = sorted(name for name in gone if name.startswith("work."))
             self.removed.update(self._discarded[n] if self.store.task(n).follow_ups and kind == "work" else ())
         victims = [each for each in sorted(self.written) if each not in self.family(n) and self.written[each] & before]
         undone = self.written[self.random.choice(victims)] if outcome == "undo" and victims else set()

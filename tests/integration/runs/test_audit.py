@@ -213,7 +213,7 @@ def test_a_weakened_check_is_found(tmp_path, files, check, rows):
         counts = not path.startswith(".github")
         assert {"tests": audit.tests, "check": audit.check} == {"tests": [], "check": [], kind: [path]}, edit
         assert differing == [path] * restored, edit
-        assert (audit.weakens, audit.is_unrestorable) == (counts, counts and not restored), edit
+        assert (bool(audit.counted), bool(audit.unrestorable)) == (counts, counts and not restored), edit
         assert path in audit.lines
 
 
