@@ -126,7 +126,8 @@ class EventfulNight:
         if n := self._number(2):
             with self._unless_refused("merged"):
                 self.laptop.change("drop", n)
-                self.truth.rejected |= {*self.truth.required[2], "step-2"}
+                earlier = self._contents(self.review.view.summary.base)  # the drop is not about an earlier night's work
+                self.truth.rejected |= {*self.truth.required[2], "step-2"} - earlier
                 self.truth.required[2] = set()
 
     def commit(self):
@@ -236,10 +237,14 @@ class EventfulNight:
         is_right = self.repo.git("show", f"{branch}:lib/price") == "right"
         assert is_right or (self.truth.may_lack_guard and not has_guard), "nobody has accepted the loss of the test"
 
+    def _contents(self, commit):
+        """Return the names of a commit's files, and the lines of its changelog."""
+        files = self.repo.git("ls-tree", "-r", "--name-only", commit).split()
+        return {*files, *self.repo.git("show", f"{commit}:CHANGES").split()}
+
     def _check_files(self, commit):
         truth = self.truth
-        files = self.repo.git("ls-tree", "-r", "--name-only", commit).split()
-        present = {*files, *self.repo.git("show", f"{commit}:CHANGES").split()}
+        present = self._contents(commit)
         assert set().union(*truth.required.values()) - truth.excused <= present, "a requirement is missing"
         assert truth.users_lines <= present, "a line of the user's is missing"
         assert not truth.rejected & present, "removed, rejected or dropped work is there"
