@@ -11,12 +11,11 @@ from fleettrio.runs.git.command import terminated
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.model.records import Claim, RunError, Task
-from fleettrio.runs.model.verification import gaps_of
+from fleettrio.runs.model.verification import MAX_CLAIM_PATCH, claimed_tests, gaps_of
 from fleettrio.schema.runs import GapFile, GapTests, RunRequest
 from fleettrio.wire.tree_paths import is_tree_path
 
 _MAX_BYTES = 128 * 1024
-_MAX_PATCH = 4_000
 _PLAIN, _EXECUTABLE = "100644", "100755"
 
 
@@ -29,7 +28,7 @@ def gap_tests(store: RunStore, verification: Task, n: int) -> GapTests:
 
     objects = Repository(store.folder).objects
     span = verification.verified_commit, verification.tests_commit
-    paths = NewTests(objects, *span).only([claim.test for claim in gaps], [claim.test for claim in verification.claims])
+    paths = NewTests(objects, *span).only(*claimed_tests(verification, [n]))
     room = _MAX_BYTES
     for one in objects.git.changes("diff-tree", *span):
         if one.path in paths and one.mode in (_PLAIN, _EXECUTABLE):
@@ -52,7 +51,7 @@ def adopt_gaps(store: RunStore, request: RunRequest, numbers: list[int]) -> None
         for gaps in request.earlier.gaps.get(task.key, ()):
             n = store.next_own_number()
             tests = _commit_of(repository, base, gaps)
-            patch = repository.diff(base, tests, _MAX_PATCH) if tests else ""
+            patch = repository.diff(base, tests, MAX_CLAIM_PATCH) if tests else ""
             verification = Task(n=n, key=f"verification:{n}", title="", text="", state="verified", verifies=[task.n])
             verification.claims = [Claim(task.n, line, named_test(line), True, patch=patch) for line in gaps.lines]
             verification.verified_by = "the verifier of an earlier run"

@@ -166,9 +166,14 @@ def heard(task: Task, answer: str, *, is_incomplete: bool = False) -> None:
     standing = "" if attempt.is_finishing else attempt.left
     attempt.left = all_admissions(standing, admitted)
     attempt.is_finishing = False
-    task.needs_person = shorten(marked(answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
+    record_needs_person(task, answer)
     task.answer = shorten(answer, MAX_TEXT)
     attempt.answers.append(task.answer)
+
+
+def record_needs_person(task: Task, answer: str) -> None:
+    """Keep what an answer leaves to a person. An answer without that mark withdraws nothing."""
+    task.needs_person = shorten(marked(answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
 
 
 def all_admissions(*texts: str) -> str:

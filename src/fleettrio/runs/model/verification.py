@@ -16,6 +16,7 @@ from fleettrio._util.answers import shorten
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.records import SUCCEEDED, UNFINISHED, Claim, Evidence, Run, Task
 
+MAX_CLAIM_PATCH = 4_000
 _MAX_LINE = 1_000
 _MAX_CLAIMS = 64
 _LINE = re.compile(r"(?im)^[-+*#_` \t]*task (\d{1,9})[*_`]*:[*_` ]*(?:done[*_`.\r ]*$|gap[*_`]*:[*_]* *(.+))")
@@ -31,6 +32,13 @@ def claims_in(answer: str, numbers: Collection[int]) -> list[Claim]:
 def gaps_of(verification: Task | Node, numbers: Iterable[int]) -> list[Claim]:
     """Return the gaps of these tasks that a test has shown."""
     return [claim for n in numbers for claim in verification.claims if claim.n == n and claim.is_shown]
+
+
+def claimed_tests(verification: Task, numbers: Iterable[int]) -> tuple[list[str], list[str]]:
+    """Return the failing tests of these tasks, and all the verifier's tests."""
+    own = [claim.test for claim in gaps_of(verification, numbers)]
+    everyone = [claim.test for claim in verification.claims]
+    return own, everyone
 
 
 def is_repairing(verification: Task | Node) -> bool:

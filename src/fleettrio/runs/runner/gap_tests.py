@@ -12,11 +12,10 @@ from fleettrio.runs.audit.trees import with_files
 from fleettrio.runs.git.objects import Objects
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.model.records import Run, Task
-from fleettrio.runs.model.verification import gaps_of
+from fleettrio.runs.model.verification import MAX_CLAIM_PATCH, claimed_tests
 from fleettrio.runs.runner.checking import examine_in
 from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 
-_MAX_PATCH = 4_000
 _MAX_OUTPUT = 8_000
 _SEARCHED_BYTES = 2**20
 """Not every test runner repeats its failures at the end of its output."""
@@ -49,7 +48,7 @@ def reproduce(repository: Repository, verification: Task, checker: Workspace, wa
         files = tests.files_of([claim.test])
         claim.is_shown = claim.test in shown
         claim.is_beside = bool(files & kept)
-        claim.patch = repository.diff(verification.verified_commit, tests.commit_of(files), _MAX_PATCH)
+        claim.patch = repository.diff(verification.verified_commit, tests.commit_of(files), MAX_CLAIM_PATCH)
     verification.tests_commit = tests.commit_of(kept)
     verification.output = "\n".join(shorten(output, _MAX_OUTPUT // len(shown)) for output in shown.values())
 
@@ -57,8 +56,7 @@ def reproduce(repository: Repository, verification: Task, checker: Workspace, wa
 def tests_of_gaps(objects: Objects, verification: Task, numbers: Collection[int]) -> str:
     """Return the verified commit with the tests of these tasks' gaps."""
     tests = _tests_of(objects, verification)
-    own = [claim.test for claim in gaps_of(verification, numbers)]
-    return tests.commit_of(tests.only(own, [claim.test for claim in verification.claims]))
+    return tests.commit_of(tests.only(*claimed_tests(verification, numbers)))
 
 
 def with_failing_tests(objects: Objects, verification: Task, n: int, commit: str) -> str:
@@ -66,7 +64,7 @@ def with_failing_tests(objects: Objects, verification: Task, n: int, commit: str
     if not verification.repairs:  # it is an earlier run's, whose files may be outdated
         return commit
     tests = _tests_of(objects, verification)
-    return tests.commit_of(tests.only(*_names(verification, n)), commit)
+    return tests.commit_of(tests.only(*claimed_tests(verification, [n])), commit)
 
 
 def closes_gap(
@@ -79,7 +77,7 @@ def closes_gap(
         return False
 
     objects = repository.objects
-    own, everyone = _names(verification, n)
+    own, everyone = claimed_tests(verification, [n])
     trial = _with(objects, commit, verification.tests_commit, _tests_of(objects, verification).only(own, everyone))
     verdict = check(trial)
     if not (verdict.is_pass or _fails_only_others(verdict.output, own, everyone)):
@@ -102,11 +100,6 @@ def _fails_only_others(output: str, own: list[str], everyone: list[str]) -> bool
 
 def _tests_of(objects: Objects, verification: Task) -> NewTests:
     return NewTests(objects, verification.verified_commit, verification.tests_commit)
-
-
-def _names(verification: Task, n: int) -> tuple[list[str], list[str]]:
-    """Return the failing tests of one task, and all the verifier's tests."""
-    return [claim.test for claim in gaps_of(verification, [n])], [claim.test for claim in verification.claims]
 
 
 def _with(objects: Objects, commit: str, source: str, paths: Collection[str]) -> str:

@@ -4,7 +4,6 @@ The result is another form of the patch, so the task itself never changes. One c
 the order of the series, and they share the check of its tip.
 """
 
-from fleettrio._util.answers import shorten
 from fleettrio._util.usertext import escaped
 from fleettrio.runs.audit.names import LOCK
 from fleettrio.runs.audit.trees import with_files
@@ -13,7 +12,6 @@ from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.views import bounded, is_cut
 from fleettrio.runs.model import states
-from fleettrio.runs.model.excerpts import NEEDS_PERSON, marked
 from fleettrio.runs.model.graph import Node
 from fleettrio.runs.model.patches import Form, Span
 from fleettrio.runs.model.records import UNFINISHED, Run, Settling, Task
@@ -22,7 +20,6 @@ from fleettrio.runs.wording.status import task_list
 
 _MAX_SETTLEMENTS = 4
 """Of one task between two commands. The settlement of an earlier task can make it need another."""
-_MAX_MARK = 2_000
 _MAX_TURNS = 25
 """Of one conversation, whose context must not overflow."""
 
@@ -118,7 +115,7 @@ def store_form(store: RunStore, repository: Repository, settling: Settling, comm
         form.stale_locks = settling.stale_locks
         form.regenerates = settling.regenerates
         form.lost = [*dict.fromkeys((*(earlier.lost if earlier else ()), *settling.lost))]
-        task.needs_person = shorten(marked(settling.answer, NEEDS_PERSON), _MAX_MARK) or task.needs_person
+        states.record_needs_person(task, settling.answer)
         task.forms.append(form)
         task.settlements += 1
         task.settlement = settling.answer
