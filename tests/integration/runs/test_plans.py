@@ -203,13 +203,13 @@ def test_a_step_that_returns_without_its_predecessor_is_done_again(night):
     assert combined_files(run) == ["b"]
 
 
-@pytest.mark.parametrize("follow_up", ["rm broken", "rm broken; echo mended > log"], ids=["clean", "conflict"])
+@pytest.mark.parametrize("follow_up", ["rm broken", "rm broken; echo fixed > log"], ids=["clean", "conflict"])
 def test_a_step_that_failed_the_check_is_continued_once_its_predecessor_is_mended(night, follow_up):
     first_night = ("touch a", "echo 2 > log; touch broken", ":", "echo 3 >> log; touch c", ":", ":")
     continuation = "test -e c && test ! -e broken && sed -i '/^[<=>2]/d' log" if "log" in follow_up else ":"
     run = night(*first_night, follow_up, continuation, after=CHAIN, check="test ! -e broken")
     assert [task.state for task in run.finish().tasks] == ["passed", "check-failed", "check-failed"]
-    edits.follow_up(run.store, 2, "Mend it.", "")
+    edits.follow_up(run.store, 2, "Fix it.", "")
     view = run.finish()
     assert (view.summary.counts, view.summary.exit_code) == ({"passed": 3}, 0)
     assert (combined_files(run), run.task(3).cause) == (["a", "c", "log"], "")

@@ -14,7 +14,7 @@ class Standing(NamedTuple):
     dropped: set[int]
     cancelled: set[int]
     blocked: set[int]
-    mended: set[int]
+    fixed_later: set[int]
     """They have left the check failing, and a later step has passed with their work."""
     settled: set[int]
     repaired: set[int]
@@ -36,7 +36,7 @@ def standing_of(store: RunStore) -> Standing:
             (found.dropped, task.dropped_by),
             (found.cancelled, task.is_cancelled or task.state == "cancelled"),
             (found.blocked, task.state == "blocked"),
-            (found.mended, task.is_left_failing and bool(graph.builders(task.n))),
+            (found.fixed_later, task.is_left_failing and bool(graph.builders(task.n))),
             (found.settled, task.is_settled and has_form),
         ):
             if applies:
@@ -49,7 +49,7 @@ def describe_losses(numbers: Collection[int], before: Standing, after: Standing)
     kinds = {
         "dropped": {*numbers} | (after.dropped - before.dropped),
         "cancelled": after.cancelled - before.cancelled,
-        "left out of the combined branch too": before.mended - after.mended - after.dropped,
+        "left out of the combined branch too": before.fixed_later - after.fixed_later - after.dropped,
         "blocked": after.blocked - before.blocked,
         "no longer settled": before.settled - after.settled - after.dropped,
         "no longer repaired": before.repaired - after.repaired - after.dropped,

@@ -99,7 +99,7 @@ class Replayer:
     ) -> Series:
         """Replay the tasks that have passed, except those `without`, those that conflict, and what builds on them.
 
-        A step that has left the check failing waits for the step that mends it, unless it is `required`.
+        A step that has left the check failing waits for the step that fixes it, unless it is `required`.
         """
         self._refused = []
         series = self._replay(nodes, without, required)
@@ -120,9 +120,9 @@ class Replayer:
             elif node.is_left_failing and node.n not in required:
                 failing.append(node)
             elif node.patches and (node.has_passed_work or node.n in required):
-                mended = [each for each in failing if self.graph.builds_on(node.n, each.n)]
-                if self._add_unit(series, [*mended, node]):
-                    failing = [each for each in failing if each not in mended]
+                fixed = [each for each in failing if self.graph.builds_on(node.n, each.n)]
+                if self._add_unit(series, [*fixed, node]):
+                    failing = [each for each in failing if each not in fixed]
         return series
 
     def forms_of(self, node: Node, span: Span) -> list[Form | None]:
