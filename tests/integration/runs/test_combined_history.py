@@ -9,7 +9,7 @@ from fleettrio._util.answers import has_omission
 from fleettrio.runs.host import edits, views
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
-from tests.support.nights import UnconfinedNight
+from tests.support.nights import DONE, UnconfinedNight
 from tests.support.run_repository import sh
 
 
@@ -94,3 +94,12 @@ def test_a_long_title_is_whole_and_long_answers_fit_the_response(night):
     assert message.partition("\n")[0] == task.text
     detail = views.detail(run.store, 1, 70_000)
     assert (len(msgspec.msgpack.encode(detail)) <= 70_000, has_omission(detail.answers[0].encode())) == (True, True)
+
+
+def test_a_task_whose_record_has_lost_its_patches_does_not_count_as_combined(tmp_path, monkeypatch):
+    run = UnconfinedNight(tmp_path, monkeypatch, [("touch a", DONE)])
+    run.work()
+    with run.store.editing(1) as task:
+        task.patches = []
+    view = run.finish()
+    assert (view.tasks[0].combined, view.summary.exit_code) == (None, 3)

@@ -5,17 +5,21 @@ import threading
 
 import pytest
 
+from fleettrio.runs.audit.trees import derive
+from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, packing, results, upkeep, views
 from fleettrio.runs.model.records import RunError
 from fleettrio.runs.runner import availability
 from fleettrio.runs.runner import main as runner
 from fleettrio.runs.runner.agents import Progress
+from fleettrio.runs.runner.gap_tests import closes_gap
+from fleettrio.runs.runner.workspace import Verdict
 from fleettrio.runs.wording.decisions import lists_of
 from fleettrio.runs.wording.verification import coverage_of
 from fleettrio.schema.runs import ChangeTask, NewTask
 from tests.support.nights import DONE
 from tests.support.run_repository import sh
-from tests.support.shop_nights import CHECK, ShopNight, feature, gap_test, report
+from tests.support.shop_nights import BASE, CHECK, ShopNight, feature, gap_test, report
 
 FLAWS = {2: "omitted", 5: "stub", 11: "uncalled"}
 WORK = {"lib/1.sh", "lib/2.sh", "lib/3.sh"}
@@ -335,3 +339,36 @@ def test_erasing_a_follow_up_erases_what_the_repair_of_its_step_quotes(night):
     assert run.verdicts()[1] == "repaired"
     edits.erase(run.store, 3)
     assert b"hunter2" not in (run.store.folder / "run.db").read_bytes()
+
+
+def test_a_check_that_fails_before_the_test_of_a_gap_does_not_close_it(night):
+    helper = """echo 'expect() { test "$(sh shop.sh $1)" = $1; }' > tests/helper"""
+    run = night({1: "stub"}, tasks=1, base=f"{BASE}; {helper}")
+    run.verifier = lambda numbers, *_: (gap_test(1, ". tests/helper; expect 1"), report(numbers, [1]))
+    run.repairer = lambda *_: (":", Progress(failure="worker-failed"))
+    run.finish()
+    repository = Repository(run.store.folder)
+    [verification] = (task for task in run.store.tasks() if task.verifies)
+    git = repository.objects.git
+    blob = git("hash-object", "-w", "--stdin", data="expect() { :; }\n")
+    commit = derive(repository.objects, verification.verified_commit, f"100644 {blob}\ttests/helper\0", "Repair")
+
+    def closes(output):
+        def check(trial):
+            has_new_helper = git("rev-parse", f"{trial}:tests/helper") == blob
+            return Verdict("passed") if has_new_helper else Verdict("check-failed", output)
+
+        return closes_gap(run.store.run(), repository, verification, 1, commit, check)
+
+    outputs = ["", "cannot load the helper", "FAIL test_gap_1", "=== RUN   test_gap_1\npanic: test timed out"]
+    assert [output for output in outputs if closes(output)] == []
+    assert closes("=== RUN   test_gap_1\n--- PASS: test_gap_1\n--- FAIL: test_other")
+
+
+def test_a_repair_outlasts_the_drop_of_a_task_with_tests_and_their_data(night):
+    run = night({1: "stub"}, tasks=2)
+    with_data = f"{feature(2)}; echo 2 > tests/two; echo 'sh shop.sh 2 | cmp - tests/two' > tests/test_2.sh"
+    run.author = lambda n, *rest: (with_data, DONE) if n == 2 else ShopNight.author(run, n, *rest)
+    run.finish()
+    change(run, 2, "drop")
+    assert run.verdicts() == {1: "repaired", 2: None}

@@ -143,7 +143,8 @@ def test_without_any_one_rule_the_table_has_a_false_pass(monkeypatch, rule):
     [
         ("below", False, {}, (0, False, "merge")),
         ("merged", False, {}, (0, False, "merged")),
-        ("unknown", False, {}, (0, False, "")),
+        ("unknown", False, {}, (FAILED, False, "")),
+        ("unknown", False, {"combined": Combined()}, (0, False, "")),
         ("moved", False, {}, (FAILED, False, "update")),
         ("gone", False, {}, (FAILED, False, "choose-branch")),
         ("below", True, {}, (FAILED, True, "decide")),

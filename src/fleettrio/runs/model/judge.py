@@ -224,7 +224,8 @@ class Outcome(NamedTuple):
 def judge_branch(run: RunSummary, standing: BranchState, *, overwrites_files: bool) -> Outcome:
     """Add the questions that only the user's clone can answer to the host's judgement."""
     # Is the series directly on the user's branch, or already merged?
-    is_misplaced = standing in ("gone", "moved")
+    is_in_doubt = standing == "unknown" and bool(run.combined.commit)
+    is_misplaced = standing in ("gone", "moved") or is_in_doubt
 
     # Can the tip be checked out over the user's files?
     is_held = overwrites_files or bool(run.combined.proposed)

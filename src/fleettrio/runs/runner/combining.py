@@ -125,8 +125,8 @@ def _part_of(node: Node, link: Link | None, series: Series, breaking: dict[int, 
     if node.is_left_failing or not (node.commit or node.n in series.conflicts or node.n in breaking):
         return None
 
-    if not (cause := series.causes.get(node.n)):  # it has no patch to replay
-        return "yes"
+    if not (cause := series.causes.get(node.n)):  # its record has a commit but no patch, so nothing was replayed
+        return None
     if cause in breaking:
         return "breaks-check"
     return "conflict" if cause in series.conflicts else "dropped"

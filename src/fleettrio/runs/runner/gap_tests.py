@@ -1,6 +1,7 @@
 """Run a verifier's tests: to see them fail, and to see whether a repair or a follow-up has made them pass."""
 
 import posixpath
+import re
 from collections.abc import Callable, Collection
 
 from fleettrio._util.answers import shorten
@@ -19,6 +20,8 @@ from fleettrio.runs.runner.workspace import Verdict, Watch, Workspace
 _MAX_OUTPUT = 8_000
 _SEARCHED_BYTES = 2**20
 """Not every test runner repeats its failures at the end of its output."""
+_ANNOUNCEMENT = re.compile(r"=== (?:RUN|PAUSE|CONT).*")
+"""Go prints this before a test has a result."""
 
 
 def reproduce(repository: Repository, verification: Task, checker: Workspace, watch: Watch) -> None:
@@ -85,17 +88,30 @@ def closes_gap(
 
     # A change to a helper of the tests, or to the check, can make a test pass too.
     audit = examine_in(run, objects, verification.tests_commit, trial)
-    if not audit.trials or all(map(is_test_case, audit.doubted)):
+    helpers = [path for path in audit.doubted if not is_test_case(path)]
+    if not (audit.trials and helpers):
         return True
-    with_added, _ = audit.trials
-    verdict = check(with_added)
-    return verdict.is_pass or not any(failure_of_test(verdict.output, test) for test in own)
+
+    # Other tests may fail in some of these: those of a dropped task, or new ones that need the new helpers.
+    with_added, without_added = audit.trials
+    for restored in (with_added, _with(objects, trial, with_added, helpers), without_added):
+        verdict = check(restored)
+        if verdict.is_pass or _shows_pass(verdict.output, own):
+            return True
+        if any(failure_of_test(verdict.output, test) for test in own):
+            return False
+    return False
 
 
 def _fails_only_others(output: str, own: list[str], everyone: list[str]) -> bool:
     """Other tasks' tests in the same file may fail. A check may stop there, so the task's own must be seen to run."""
-    has_run_own = all(mentions(output, test) and not failure_of_test(output, test) for test in own)
-    return has_run_own and any(failure_of_test(output, test) for test in everyone)
+    return _shows_pass(output, own) and any(failure_of_test(output, test) for test in everyone)
+
+
+def _shows_pass(output: str, tests: list[str]) -> bool:
+    """Return whether a failed check's output names each of these tests, and only as one that passed."""
+    results = _ANNOUNCEMENT.sub("", output)
+    return all(mentions(results, test) and not failure_of_test(results, test) for test in tests)
 
 
 def _tests_of(objects: Objects, verification: Task) -> NewTests:
