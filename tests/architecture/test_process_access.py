@@ -9,7 +9,8 @@ from tests.architecture.sources import nodes, package
 
 ALLOWED = {
     "_util/processes.py": "the one implementation",
-    "config/boundary.py": "lets commands write there, and exists only on Linux",
+    "boundary/rules.py": "lets commands write there, and exists only on Linux",
+    "boundary/own_tmp.py": "namespaces, which only a Linux host's boundary uses",
     "bench/benchmarks/many_agents.py": "peak memory, which psutil does not report",
 }
 NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/cwd", "/proc/self/fd", "/proc/self/mounts"}

@@ -5,7 +5,7 @@ import subprocess
 import msgspec
 
 from fleettrio._util import shell_commands
-from fleettrio.config.boundary import missing_boundary
+from fleettrio.boundary.kernel import missing_boundary
 from fleettrio.config.paths import resolve_paths
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import starting, updates, views

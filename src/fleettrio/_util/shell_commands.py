@@ -28,10 +28,11 @@ _shells: dict[Path, list[subprocess.Popen[bytes]]] = {}
 
 
 class Wrapper(msgspec.Struct, frozen=True):
-    """The command that runs a line of the shell, and the variables that it adds."""
+    """The command that runs a line of the shell, the variables that it adds, and the function that starts it."""
 
     argv: tuple[str, ...] = _SHELL
     env: dict[str, str] = {}
+    start: Callable[..., subprocess.Popen[bytes]] = subprocess.Popen
 
 
 class Result(msgspec.Struct):
@@ -60,7 +61,7 @@ def run_command(
     env = inheritable(without_secrets(os.environ)) | wrapper.env
     env |= agent_path(env) | unshared_daemons(env) | tree_mark(_tree(cwd))
     try:
-        shell = subprocess.Popen(
+        shell = wrapper.start(
             [*wrapper.argv, line],
             cwd=cwd,
             env=env,
@@ -69,7 +70,7 @@ def run_command(
             stderr=subprocess.STDOUT,
             bufsize=0,
             start_new_session=True,
-            preexec_fn=stamper(env),  # noqa: PLW1509 - it takes no lock
+            preexec_fn=stamper(env),  # it takes no lock
         )
     except (FileNotFoundError, NotADirectoryError, PermissionError, ValueError) as error:
         return Result(None, f"[cannot start the command: {error}]")

@@ -274,6 +274,8 @@ class StartedRun(msgspec.Struct, kw_only=True):
     """The listed tasks that stay cancelled. The last four are numbers of tasks."""
     exposed: str = ""
     """The host's state folder, if the boundary cannot hide it."""
+    left_open: list[str] = []
+    """What the boundary does not guard on this host: `home`, `truncation`, `signals` or `sockets`."""
 
 
 class ListRuns(msgspec.Struct, forbid_unknown_fields=True):

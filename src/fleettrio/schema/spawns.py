@@ -34,6 +34,10 @@ class Permit(msgspec.Struct, forbid_unknown_fields=True):
     read: Annotated[list[Path], Meta(max_length=128)] = []
     write: Annotated[list[Path], Meta(max_length=128)] = []
     """The last two are further paths inside the boundary."""
+    closed: list[Path] = msgspec.field(default_factory=lambda: ["~"])
+    """The folders in which only toolchains and those paths can be read. `~` is the home folder."""
+    abi: int = 9
+    """The newest version of Landlock to use: the one with which the run's base has passed."""
     model: Line = ""
     """The client's model, if not its default."""
     journal: Path = ""

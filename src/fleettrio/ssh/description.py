@@ -7,9 +7,9 @@ import msgspec
 
 from fleettrio import __version__
 from fleettrio._util.build_id import build_id
+from fleettrio.boundary.kernel import missing_boundary
 from fleettrio.client.connection import Client
 from fleettrio.client.errors import DaemonMissing
-from fleettrio.config.boundary import missing_boundary
 from fleettrio.config.settings import Config
 from fleettrio.config.store_support import require_store_support
 from fleettrio.deploy.broker.settings import files_of

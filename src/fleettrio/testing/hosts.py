@@ -25,8 +25,8 @@ import psutil
 import fleettrio
 from fleettrio._util.environment import HARNESS_MARKS
 from fleettrio._util.processes import suspend
+from fleettrio.boundary.kernel import ABI_VARIABLE, missing_boundary
 from fleettrio.client.connection import Client, ConnectionLost, DaemonMissing
-from fleettrio.config.boundary import ABI_VARIABLE, missing_boundary
 from fleettrio.config.paths import resolve_paths
 from fleettrio.daemon.agents.launch.launcher import server_name
 from fleettrio.identity.private_files import make_private_folder, write_private

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.config.boundary import ABI_VARIABLE
+from fleettrio.boundary.kernel import ABI_VARIABLE
 from fleettrio.core.model.permit import Permit
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.integrations.harnesses.confinement import confined
@@ -63,13 +63,14 @@ def test_a_check_that_an_agent_wrote_reaches_nothing_outside(home, monkeypatch, 
     (home / ".docker/config.json").write_text('{"currentContext": "rootless"}')
     allowed = [
         "test $DOCKER_CONTEXT = rootless",
-        "cat ~/Documents/thesis ~/.ssh/known_hosts",
+        "cat ~/.ssh/known_hosts",
         "touch $XDG_CACHE_HOME/a $CARGO_HOME/registry/a && ln $XDG_CACHE_HOME/a linked",
         "mv $(mktemp) moved && mkdir b && git mv README.md b && git commit -m work && git log -p",
         "command yes | true; test ${PIPESTATUS[0]} = 141",
     ]
     refused = [
         *(f"cat ~/{file}" for file in SECRETS),
+        "cat ~/Documents/thesis",
         "ln -s ~/.ssh/id_ed25519 link; cat link",
         "ln ~/.ssh/id_ed25519 hard",
         "cat ../../run.db ../../*.db",
@@ -95,7 +96,7 @@ def test_a_check_that_an_agent_wrote_reaches_nothing_outside(home, monkeypatch, 
     [
         ({"setup": "cat ~/.ssh/id_ed25519", "check": "false"}, "setup-confined"),
         ({"setup": "cat ~/.ssh/id_ed25519", "base_check": False}, "setup-confined"),
-        ({"setup": "true", "teardown": "touch ~/Documents/log"}, "teardown-confined"),
+        ({"setup": "true", "teardown": "date >> ~/Documents/log"}, "teardown-confined"),
         ({"check": "cat ~/.ssh/id_ed25519 > /dev/null; false"}, "check-failed"),
     ],
 )
@@ -108,7 +109,7 @@ def test_the_boundary_is_blamed_for_a_failure_only_if_it_is_the_cause(home, monk
 def test_a_refusal_names_the_options_that_cure_it_and_the_next_run_keeps_them(home):
     repo = new_project(home)
     (home / "fleet").mkdir()
-    check = ("--check", f"cat ~/.ssh/id_ed25519 && touch ~/Documents/log && {CHECK}", "--wait")
+    check = ("--check", f"cat ~/.ssh/id_ed25519 && date >> ~/Documents/log && {CHECK}", "--wait")
     with Fleet(None, "solo", more=PROFILE, folder=home / "fleet") as fleet:
         host = fleet["solo"]
         done = run(host, repo, ["DO: touch a"], *check)
@@ -122,8 +123,8 @@ def test_a_refusal_names_the_options_that_cure_it_and_the_next_run_keeps_them(ho
         done = run(host, repo, ["DO: touch a"], *check, "--read", f"{home}/.ssh", "--write", "../Documents")
         assert (done.code, "warning" in done.err) == (0, False), done.err
         assert (
-            "checks may run anything, but write only to their checkout, ~/Documents, /tmp and caches; your keys are "
-            "hidden, except any in ~/.ssh, ~/Documents; agents are not confined, and their requests are denied"
+            "checks may run anything, but write only to their checkout, ~/Documents, /tmp and caches; your home folder "
+            "is closed, except for toolchains and their settings, ~/.ssh, ~/Documents;"
         ) in " ".join(done.text.split())
 
         repo.git("merge", "run/tasks/all")

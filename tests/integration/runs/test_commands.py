@@ -136,7 +136,7 @@ def test_a_sandbox_shows_commands_and_agents_only_their_checkout(tmp_path):
     stored = mock.Mock(plan="", folder="src")
     store = mock.Mock(folder=paths.runs_dir / "id", run=lambda: stored)
     workspace = Workspace(paths, store, work.repository, work.path.name, "boxed")
-    wrapper = workspace._wrapper(stored, Wrapper().argv)
+    wrapper = workspace.shell().wrapper(Wrapper().argv)
     assert agent_command(load_config({}, paths).profiles[0], cwd, None, paths, os.environ)[:-2] == wrapper.argv[:-2]
     line = """
     cd ..; echo $GREETING > a; git diff --name-only; git describe --abbrev=0
@@ -148,4 +148,4 @@ def test_a_sandbox_shows_commands_and_agents_only_their_checkout(tmp_path):
 
     paths.config_file.write_text("")
     with pytest.raises(ConfigError):
-        workspace.has_sandbox()
+        workspace.shell()

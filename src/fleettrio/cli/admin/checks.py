@@ -13,11 +13,11 @@ from fleettrio._util import tcp
 from fleettrio._util.locations import SocketAddress
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.own_copy import own_copy
+from fleettrio.boundary.kernel import REMEDY, describe_unenforced, host_abi, missing_boundary, unenforced
 from fleettrio.cli.admin.config import broker_config_problems
 from fleettrio.cli.admin.managed_checks import check_managed_broker
 from fleettrio.cli.admin.service_checks import check_logout
 from fleettrio.cli.admin.setup import display_path
-from fleettrio.config.boundary import REMEDY, missing_boundary
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.store_support import require_store_support
@@ -85,8 +85,10 @@ def _check_extension() -> Check:
 
 def _check_boundary() -> Check:
     """The check always passes, because a host that only starts runs elsewhere needs none."""
-    problem = missing_boundary()
-    return Check("boundary", ok=True, detail=f"{problem}; {REMEDY}" if problem else "runs are confined by Landlock")
+    if problem := missing_boundary():
+        return Check("boundary", ok=True, detail=f"{problem}; {REMEDY}")
+    parts = ("runs are confined by Landlock", describe_unenforced(unenforced(host_abi())))
+    return Check("boundary", ok=True, detail="; ".join(filter(None, parts)))
 
 
 def _check_tmux() -> Check:

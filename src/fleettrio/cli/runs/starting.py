@@ -27,8 +27,8 @@ from fleettrio.runs.wording.status import describe_team, status_of
 from fleettrio.schema.runs import OneRun, PreparedRun, RunView, StartedRun
 
 _WIDEN = (
-    "allow the path that the output names with --read PATH or --write PATH, such as --read ~/.ssh for private "
-    "dependencies; --skip-permissions gives the account's full rights, which sudo needs"
+    "allow the file that the last lines name with --read PATH or --write PATH, and a socket with --write PATH; "
+    "--skip-permissions gives the account's full rights, which sudo needs"
 )
 _HIDDEN = "before a `|`, a `;` or a line break, where a plain shell would hide that"
 _UNHIDE = (
@@ -180,7 +180,7 @@ def _describe(
             return
     if started.is_new:
         yield from (one_line(f"{agent.name}: {agent.about}", 2_000) for agent in view.agents if agent.about)
-    yield one_line(describe_rights(view, prepared), 2_000)
+    yield one_line(describe_rights(view, prepared, started.left_open), 2_000)
     yield from _describe_options(view)
     if is_local:
         yield "this machine must stay awake"

@@ -7,13 +7,13 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio._util.versions import predates
+from fleettrio.boundary.kernel import REMEDY
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, connect
 from fleettrio.cli.common.downloads import reporting
 from fleettrio.cli.common.output import ProgressLine, echo, note, warn
 from fleettrio.cli.ssh.links import apply_link
 from fleettrio.cli.ssh.sides import Here, There
 from fleettrio.client.errors import CallFailed
-from fleettrio.config.boundary import REMEDY
 from fleettrio.config.paths import Paths
 from fleettrio.config.store_support import require_store_support
 from fleettrio.deploy.broker.ports import held_port

@@ -10,6 +10,8 @@ class Permit(msgspec.Struct, frozen=True):
     prefixes: tuple[str, ...] = ()
     read: tuple[str, ...] = ()
     write: tuple[str, ...] = ()
+    closed: tuple[str, ...] = ("~",)
+    abi: int = 9
     model: str = ""
     journal: str = ""
     """If set, the client runs without a terminal. `schema.spawns.Permit` describes the fields."""

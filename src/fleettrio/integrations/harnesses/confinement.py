@@ -9,7 +9,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from fleettrio.config.boundary import Boundary, cloud_paths, create, located
+from fleettrio.boundary.credentials import cloud_paths
+from fleettrio.boundary.places import create, located
+from fleettrio.boundary.rules import Boundary
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import write_private
 from fleettrio.integrations.harnesses.claude import launch as claude
@@ -53,12 +55,23 @@ def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[
         read.append(str(session.shell_script))
         # It would write this file without its lock, which is outside. Only its terminal has to.
         (write if has_terminal else read).extend(located("$HOME/.claude.json", env))
-    outlets = ["SSH_AUTH_SOCK", "DBUS_SESSION_BUS_ADDRESS"]
     if has_terminal:
         write.append(str(session.paths.run_dir / "hooks"))
-    else:
-        outlets.append("TMUX")
-    return boundary.opening(write=write, read=read).command(argv, "signals=own", *(f"env={name}=" for name in outlets))
+    return boundary.opening(write=write, read=read).client_command(argv)
+
+
+def is_confinable(client: str) -> bool:
+    return client in CONFINED
+
+
+def shares_login(client: str) -> bool:
+    """Return whether a client's commands have its own rights, and so can read its login."""
+    return client in SHARING_LOGIN
+
+
+def login_files(env: Mapping[str, str]) -> list[str]:
+    """Return the logins that agents' commands can read."""
+    return [*filter(os.path.isfile, located("$CODEX_HOME/auth.json $XDG_DATA_HOME/opencode/auth.json", env))]
 
 
 def _pinned_providers(client: str, session: Unattended, boundary: Boundary) -> set[str]:
@@ -79,7 +92,7 @@ def _pinned_providers(client: str, session: Unattended, boundary: Boundary) -> s
         write_private(record, json.dumps(pinned).encode(), replace=True)
     chosen, allowed = {*providers(session)}, {*given, *pinned}
     read, write = cloud_paths(chosen - allowed, session.env)
-    if hidden := [path for path in (*read, *write) if boundary.hides(Path(path))]:
+    if hidden := [path for path in (*read, *write) if os.path.exists(path) and boundary.hides(path)]:
         problem = f"an agent may have changed the settings of {client}, whose new provider needs {hidden[0]}"
         raise ConfigError([f"{problem}; undo the change or, if it is yours, remove {record} on that host"])
     return chosen & allowed

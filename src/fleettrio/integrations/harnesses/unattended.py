@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.config.boundary import Boundary, boundary_of
+from fleettrio.boundary.rules import Boundary, boundary_of
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.core.model.permit import Permit
 from fleettrio.integrations.harnesses.requirements import find_setting
@@ -44,7 +44,7 @@ class Unattended(msgspec.Struct, frozen=True):
 
     def boundary(self) -> Boundary:
         """Return the boundary of its run's commands."""
-        return boundary_of(self.worktree, self.paths, self.env, self.permit.read, self.permit.write)
+        return boundary_of(self.worktree, self.paths, self.env, self.permit)
 
     @property
     def add_dir(self) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from fleettrio._util.files import make_folder, remove_tree, sync_folder
 from fleettrio._util.phrases import name_list
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
-from fleettrio.runs.host.boundary import check_boundary, check_paths
+from fleettrio.runs.host.boundary import check_paths, fix_boundary
 from fleettrio.runs.host.carried_gaps import adopt_gaps
 from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, stop
@@ -58,7 +58,7 @@ def start(runs_dir: Path, source: Path, request: RunRequest, profiles: Sequence[
         _check_other_readings(runs_dir, runs, request)
     run = _new_run(request, profiles, host, runs)
     check_rights(run, request.extra)
-    check_boundary(run, profiles)
+    fix_boundary(run, profiles, source)
     check_paths(run, request.extra)
     return _create(runs_dir, source, carry_over(run, request), run)
 

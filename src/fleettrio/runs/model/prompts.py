@@ -44,7 +44,8 @@ _RULES = (
 )
 _BOUNDARY = (
     "You may run any command, but can write only to this repository, {}/tmp and the caches of package managers. "
-    "Credentials cannot be read, and `sudo` does not work. That is intended, so do not work around it."
+    "This boundary also closes the home folder, apart from toolchains, and `sudo` does not work. That is intended, so "
+    f"do not work around it. If the task needs a closed path or socket, name it after `{NEEDS_PERSON}`."
 )
 _MERGE = (
     "Other tasks' work is being merged into your files. Resolve any conflict markers, so that both sides work. "

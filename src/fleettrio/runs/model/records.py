@@ -462,6 +462,11 @@ class Run(msgspec.Struct, kw_only=True):
     combined_output: str = ""
     shell: str = "/bin/sh"
     has_pipefail: bool = False
+    closed_folders: list[str] = []
+    landlock_abi: int = 8
+    """The last two are as in `Permit`. The defaults give a run from 0.7.0 the boundary with which its base passed."""
+    has_own_tmp: bool | None = None
+    """Whether the base passes with a `/tmp` of its own. None until a check has failed with one."""
     check_can_fail: bool | None = None
     warnings: list[str] = []
     base_modified: list[str] | None = None

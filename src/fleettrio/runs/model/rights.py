@@ -1,14 +1,17 @@
 """The permissions and quota reserves of a run's built-in profiles."""
 
 from collections.abc import Mapping, Sequence
+from typing import Literal
 
 from fleettrio.errors import USAGE
 from fleettrio.integrations.harnesses.allowed import simple_words
-from fleettrio.integrations.harnesses.confinement import CONFINED
+from fleettrio.integrations.harnesses.confinement import is_confinable
 from fleettrio.runs.model.records import Run, RunError
 from fleettrio.schema.runs import MAX_ALLOWED, Window
 from fleettrio.schema.spawns import Permit
 
+Guard = Literal["boundary", "sandbox", "requests", "none"]
+"""What limits a process. With `requests`, that is only the denial of what its client asks for."""
 _MAX_COMMAND = 256
 
 
@@ -19,15 +22,38 @@ def permit_of(run: Run, profile: str, journal: str = "") -> Permit:
         prefixes=run.extra.allow,
         read=run.extra.read,
         write=run.extra.write,
+        closed=run.closed_folders,
+        abi=run.landlock_abi,
         model=run.extra.models.get(profile, ""),
         journal=journal if profile in run.headless else "",
         overage=run.extra.overage,
     )
 
 
+def guard_of_commands(*, has_sandbox: bool, skips_permissions: bool) -> Guard:
+    """Return what limits the set-up, checks and tear-down of a profile."""
+    if has_sandbox:
+        return "sandbox"
+    if skips_permissions:
+        return "none"
+    return "boundary"
+
+
+def guard_of_agents(profile: str, *, is_builtin: bool, has_sandbox: bool, skips_permissions: bool) -> Guard:
+    if has_sandbox:
+        return "sandbox"
+    if not is_builtin:
+        return "requests"
+    if skips_permissions:
+        return "none"
+    return "boundary" if is_confinable(profile) else "requests"
+
+
 def is_confined(run: Run, profile: str) -> bool:
-    """Return whether a profile's agents are inside the run's boundary."""
-    return profile in CONFINED and profile in run.builtin and not run.options.skip_permissions
+    """Return whether a profile's agents are inside the run's boundary. No built-in profile has a sandbox."""
+    skips = run.options.skip_permissions
+    guard = guard_of_agents(profile, is_builtin=profile in run.builtin, has_sandbox=False, skips_permissions=skips)
+    return guard == "boundary"
 
 
 def check_allowed(commands: Sequence[str]) -> None:

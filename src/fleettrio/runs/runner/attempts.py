@@ -10,7 +10,7 @@ from fleettrio._util.answers import shorten
 from fleettrio._util.phrases import name_list
 from fleettrio._util.processes import boot_id
 from fleettrio._util.sizes import format_size
-from fleettrio.config.boundary import require_boundary
+from fleettrio.boundary.kernel import require_boundary
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.confinement import settings_digests
@@ -32,6 +32,7 @@ from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.checking import audit, check_attempt, examine_in
 from fleettrio.runs.runner.gap_tests import reproduce
 from fleettrio.runs.runner.journals import collect, journal_of
+from fleettrio.runs.runner.kept_modes import keeping_modes
 from fleettrio.runs.runner.lost_work import Losses, lost_in_own_merge, lost_in_repair, lost_in_settlement
 from fleettrio.runs.runner.results import replace_result
 from fleettrio.runs.runner.settling import store_form
@@ -80,7 +81,8 @@ class Slot:
         elif task.is_cancelled and task.attempt.step != "end":
             self._conclude(task.n, "cancelled")
         else:
-            steps[task.attempt.step](task)
+            with keeping_modes(self._store):
+                steps[task.attempt.step](task)
         return True
 
     def note(self, obstacle: Obstacle) -> None:

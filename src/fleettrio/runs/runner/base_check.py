@@ -1,8 +1,13 @@
 """Try a run's commands before its first task: on broken source files, where they should fail, and then on the base."""
 
+import os
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.usertext import escaped
+from fleettrio.boundary.accesses import Accesses
+from fleettrio.boundary.advice import advise, named_paths
 from fleettrio.runs.audit.broken_sources import break_sources
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import RunStore
@@ -14,6 +19,18 @@ BROKEN_LIMIT_S = 300.0
 _NO_SETUP = (
     "set-up fails on your HEAD, so the first tasks start without it, and must make it work. Its output ends with"
 )
+_FLAKY = "your commands failed once on your HEAD, and then passed, so a test may be flaky. That output ended with"
+
+
+class _Trial(NamedTuple):
+    """One run of the commands on the base."""
+
+    verdict: Verdict
+    teardown_failure: str
+
+    @property
+    def has_failed(self) -> bool:
+        return bool(self.teardown_failure) or not (self.verdict.is_pass or self.verdict.was_stopped)
 
 
 class BaseCheck:
@@ -40,10 +57,11 @@ class BaseCheck:
         if not broken:
             self._first.set_up(self._watch())
         self._first.remove()
-        verdict = self._try_base(has_check=has_check)
-        failure = self._second.checkout.mask(self._second.teardown_failure)
-        obstacle = self._blame_boundary(verdict, failure, has_check=has_check)
+        first = self._try_base(has_check=has_check)
+        (verdict, failure), obstacle = self._blame_boundary(first, has_check=has_check)
         warnings = []
+        if verdict.is_pass and not first.verdict.is_pass:
+            warnings.append(f"{_FLAKY}: {first.verdict.output[-500:].strip()}")
         lacks_setup = verdict.outcome == "setup-error" and not (options.base_check or verdict.was_stopped)
         if not (obstacle or lacks_setup):
             obstacle = self._blame_hidden_failure(verdict)
@@ -55,7 +73,7 @@ class BaseCheck:
         self._second.remove()
         with self._store.editing_run() as run:
             run.check_can_fail = can_fail
-            run.warnings = warnings
+            run.warnings = [*dict.fromkeys((*run.warnings, *warnings))]
             run.base_modified = [*verdict.modified]
             run.base_bytes = verdict.used_bytes
             run.base_lacks_setup = lacks_setup
@@ -76,29 +94,45 @@ class BaseCheck:
         verdict = self._first.try_check(commit, self._watch("broken-sources"), BROKEN_LIMIT_S)
         return None if verdict.was_stopped else not verdict.is_pass
 
-    def _try_base(self, *, has_check: bool) -> Verdict:
+    def _try_base(self, *, has_check: bool) -> _Trial:
         if has_check:
-            return self._second.verify(self._run.base, self._watch())
-        self._second.reset(self._run.base)
-        return self._second.set_up(self._watch())
+            verdict = self._second.verify(self._run.base, self._watch())
+        else:
+            self._second.reset(self._run.base)
+            verdict = self._second.set_up(self._watch())
+        return _Trial(verdict, self._second.checkout.mask(self._second.teardown_failure))
 
-    def _blame_boundary(self, inside: Verdict, teardown_failure: str, *, has_check: bool) -> Obstacle | None:
-        """Repeat a failure outside the boundary, whose only message is "Permission denied"."""
-        has_failed = teardown_failure or not (inside.is_pass or inside.was_stopped)
-        if not has_failed or self._run.options.skip_permissions or self._second.has_sandbox():
-            return None
+    def _try_outside(self, *, has_check: bool) -> _Trial:
         self._second.remove()
         self._second.is_trusted = True
         try:
-            outside = self._try_base(has_check=has_check)
+            return self._try_base(has_check=has_check)
         finally:
             self._second.is_trusted = False
-        if inside.outcome == "setup-error" != outside.outcome and not outside.was_stopped:
-            return Obstacle("setup-confined", inside.output)
-        if outside.is_pass and not inside.is_pass:
-            return Obstacle("check-confined", inside.output)
-        is_cured = teardown_failure and not self._second.teardown_failure
-        return Obstacle("teardown-confined", teardown_failure) if is_cured else None
+
+    def _blame_boundary(self, first: _Trial, *, has_check: bool) -> tuple[_Trial, Obstacle | None]:
+        """Blame the boundary if a command fails inside twice and passes outside. Also return the last trial inside."""
+        shell = self._second.shell()
+        if not first.has_failed or shell.guard != "boundary":
+            return first, None
+
+        boundary = shell.boundary()
+        named = map(os.path.dirname, named_paths(f"{first.verdict.output}\n{first.teardown_failure}"))
+        state_dir = os.path.realpath(self._store.folder.parent.parent)
+        with Accesses(boundary, named, ignored=[state_dir]) as accesses:
+            outside = self._try_outside(has_check=has_check)
+            if not _confined_step(first, outside):
+                return first, None
+            used = accesses.take()
+            self._second.remove()
+            second = self._try_base(has_check=has_check)
+            of_others = accesses.take()  # nothing inside can have used these
+
+        if not (step := _confined_step(second, outside)):
+            return second, None
+        output = second.teardown_failure if step == "teardown" else second.verdict.output
+        advice = advise(boundary, output, {path: access for path, access in used.items() if path not in of_others})
+        return second, Obstacle(f"{step}-confined", f"{output.rstrip()}\n{escaped(advice)}".strip())
 
     def _blame_hidden_failure(self, verdict: Verdict) -> Obstacle | None:
         """Repeat a failure in a plain shell, since the operator may only know the command to pass there."""
@@ -110,7 +144,7 @@ class BaseCheck:
             return None
         self._set_pipefail(is_on=False)
         try:
-            plain = self._try_base(has_check=is_check)
+            plain = self._try_base(has_check=is_check).verdict
         finally:
             self._set_pipefail(is_on=True)
         reason = "check-hides-failure" if is_check else "setup-hides-failure"
@@ -129,7 +163,24 @@ class BaseCheck:
     def _hints(self, verdict: Verdict) -> Iterator[str]:
         """Say how a checkout differs from the operator's clone."""
         path = self._second.checkout.path
-        if verdict.outcome == "check-failed" and any(part.startswith(".") for part in path.parts):
+        is_hidden = any(part.startswith(".") for part in path.parts)
+        if verdict.outcome == "check-failed" and is_hidden and self._uses_express():
             yield f"[the checkout was {path}; some programs, such as Express, ignore files below a hidden folder]"
-        if self._run.options.setup and self._second.has_sandbox():
+        if self._run.options.setup and self._second.shell().guard == "sandbox":
             yield "[set-up and the check each have their own sandbox, so the check must start any server that it needs]"
+
+    def _uses_express(self) -> bool:
+        search = ("grep", "-l", "-F", '"express"', self._run.base, "--", "package.json", "*/package.json")
+        return bool(self._repository.objects.git.using(GIT_LITERAL_PATHSPECS="0")(*search, codes=(0, 1)))
+
+
+def _confined_step(inside: _Trial, outside: _Trial) -> str:
+    """Return the step that has failed only inside, or ""."""
+    has_set_up_outside = outside.verdict.outcome != "setup-error" and not outside.verdict.was_stopped
+    if inside.verdict.outcome == "setup-error" and has_set_up_outside:
+        return "setup"
+    if outside.verdict.is_pass and not inside.verdict.is_pass:
+        return "check"
+    if inside.teardown_failure and not outside.teardown_failure:
+        return "teardown"
+    return ""

@@ -60,7 +60,7 @@ class Checks:
 
     def _check(self, commit: str) -> Verdict:
         try:
-            verdict = self._workspace.verify(commit, Watch(self._is_outdated))
+            verdict = self._verify(commit)
         except GitError as error:  # every task's commit has been checked out, so the merge is to blame
             self._workspace.discard()
             verdict = Verdict("check-error", str(error))
@@ -70,6 +70,21 @@ class Checks:
         if verdict.is_pass:
             self._keep(commit, verdict)
         return verdict
+
+    def _verify(self, commit: str) -> Verdict:
+        """Check without the files that agents have left in `/tmp`, unless the base itself needs the shared one."""
+        watch = Watch(self._is_outdated)
+        self._workspace.tries_own_tmp = True
+        verdict = self._workspace.verify(commit, watch)
+        if verdict.is_pass or not verdict.had_own_tmp or self._store.run().has_own_tmp is not None:
+            return verdict
+
+        base = verdict if commit == self._run.head else self._workspace.verify(self._run.head, watch)
+        if self._is_outdated():
+            raise Outdated
+        with self._store.editing_run() as run:
+            run.has_own_tmp = base.is_pass
+        return verdict if base.is_pass else self._workspace.verify(commit, watch)
 
     def _keep(self, commit: str, verdict: Verdict) -> None:
         with self._store.transaction():

@@ -4,25 +4,22 @@ import contextlib
 import errno
 import math
 import os
+import re
 import threading
 import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-import msgspec
-
-from fleettrio._util.shell_commands import MAX_OUTPUT, Result, Wrapper, end_commands, run_command
-from fleettrio.config.boundary import boundary_of
+from fleettrio._util.shell_commands import MAX_OUTPUT, Result, end_commands, run_command
+from fleettrio.boundary.scratch import remove_scratch, scratch_of
 from fleettrio.config.paths import Paths
-from fleettrio.config.profiles import Profile
-from fleettrio.config.sandbox import checkout_mounts, sandboxed
-from fleettrio.config.settings import load_config
-from fleettrio.errors import ConfigError, FleetTrioError
-from fleettrio.integrations.harnesses import HARNESSES
+from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.store import MIN_FREE_BYTES, RunStore, free_bytes, is_disk_full
 from fleettrio.runs.model.records import Run
 from fleettrio.runs.runner.check_queue import turn
+from fleettrio.runs.runner.guarded_shell import GuardedShell
+from fleettrio.runs.runner.kept_modes import keeping_modes
 from fleettrio.runs.runner.strict_shell import strict
 
 HALTING = threading.Event()
@@ -32,6 +29,9 @@ _NOT_FOUND = 127
 _NOT_FOUND_HINT = (
     "\n[commands get the PATH of a login shell at the daemon's start; correct it, and run `fleettrio restart`]"
 )
+_SETS_VARIABLES = re.compile(r"(^|[;&|(\n])\s*(source|\.|export|eval|nvm use|\w+ activate)\s")
+_VARIABLES_HINT = "\n[the check has its own shell, which the variables of set-up do not reach; set them in --check too]"
+_OWN_TMP_HINT = "\n[these commands had an empty /tmp of their own, as on a new machine]"
 
 
 class Verdict(NamedTuple):
@@ -45,6 +45,7 @@ class Verdict(NamedTuple):
     """The tracked files that the commands changed."""
     used_bytes: int = 0
     """The disk space that was in use at the end, beyond the tracked files."""
+    had_own_tmp: bool = False
 
     @property
     def is_pass(self) -> bool:
@@ -69,6 +70,15 @@ def _block_if_halting() -> None:
         threading.Event().wait()
 
 
+def _hint(run: Run, step: str, result: Result) -> str:
+    """Return the likely cause of a failure that the output does not explain."""
+    lacks_program = result.code == _NOT_FOUND
+    is_unexplained = lacks_program or (bool(result.code) and run.state == "starting")
+    if step == "check" and is_unexplained and _SETS_VARIABLES.search(run.options.setup):
+        return _VARIABLES_HINT
+    return _NOT_FOUND_HINT if lacks_program else ""
+
+
 class Workspace:
     """The checkout `name`, whose commands get the environment of `profile`, and its sandbox or else the boundary.
 
@@ -85,6 +95,8 @@ class Workspace:
         self.cwd = self.checkout.path / store.run().folder
         self.is_trusted = False
         """Whether its commands run outside the boundary, which is safe only for the operator's own commit."""
+        self.tries_own_tmp = False
+        """Whether its checks get a `/tmp` of their own before the base is known to pass with one."""
         self.teardown_failure = ""
         """The output of the last tear-down, if it failed."""
 
@@ -109,21 +121,21 @@ class Workspace:
         self.reset(commit)
         return self._in_turn(watch, self._store.run().options.check, limit_s, needs_setup=False)
 
-    def has_shell(self, shell: str) -> bool:
-        wrapper = self._wrapper(self._store.run(), (shell, "-c"))
-        self._may_have_processes = True
-        return run_command(":", self.cwd, wrapper, _TEARDOWN_S, lambda: False).code == 0
+    def has_shell(self, name: str) -> bool:
+        with self.shell().opened() as shell:
+            self._may_have_processes = True
+            return run_command(":", self.cwd, shell.wrapper((name, "-c")), _TEARDOWN_S, lambda: False).code == 0
 
-    def has_sandbox(self) -> bool:
-        return bool((profile := self._configured()) and profile.sandbox)
+    def shell(self) -> GuardedShell:
+        return GuardedShell(self._paths, self._store.run(), self._profile, self.checkout.path)
 
     def release(self) -> None:
         """End what the commands of an interrupted step have left."""
         self._end_commands()
         if self._needs_teardown.exists():
             run = self._store.run()
-            with self._turn(run, Watch(lambda: False)):
-                self._tear_down(run)
+            with self._turn(run, Watch(lambda: False)), self._opened_shell(wants_own_tmp=False) as shell:
+                self._tear_down(run, shell)
 
     @staticmethod
     def end_commands_of(workspaces: list[Workspace]) -> None:
@@ -135,6 +147,7 @@ class Workspace:
     def remove(self) -> None:
         self.release()
         self.checkout.remove()
+        remove_scratch(scratch_of(self.checkout.path))
 
     def discard(self) -> None:
         """Remove the checkout, or else move it out of the way."""
@@ -151,33 +164,50 @@ class Workspace:
             if not has_turn:
                 return Verdict("check-error", was_stopped=True)
             room = free_bytes(self._store.folder)
-            if run.extra.teardown:
-                self._needs_teardown.touch()
-            try:
-                verdict = self._set_up_and_check(run, check, watch, time.monotonic() + limit_s, needs_setup=needs_setup)
-            except (OSError, FleetTrioError) as error:
-                if not is_disk_full(self._store.folder):
-                    raise
-                verdict = Verdict("check-error", str(error))
-            finally:
-                left = free_bytes(self._store.folder)
-                self._tear_down(run)
+            deadline = time.monotonic() + limit_s
+            wants_own_tmp = self.tries_own_tmp if run.has_own_tmp is None else run.has_own_tmp
+            with self._opened_shell(wants_own_tmp=bool(check) and wants_own_tmp) as shell:
+                if run.extra.teardown:
+                    self._needs_teardown.touch()
+                try:
+                    verdict = self._set_up_and_check(run, shell, check, watch, deadline, needs_setup=needs_setup)
+                except (OSError, FleetTrioError) as error:
+                    if not is_disk_full(self._store.folder):
+                        raise
+                    verdict = Verdict("check-error", str(error))
+                finally:
+                    left = free_bytes(self._store.folder)
+                    self._tear_down(run, shell)
         if not verdict.is_pass and left < MIN_FREE_BYTES:
             verdict = self._blame_full_disk(run, verdict, room)
-        return verdict._replace(output=self.checkout.mask(verdict.output), used_bytes=max(0, room - left))
 
-    def _set_up_and_check(self, run: Run, check: str, watch: Watch, deadline: float, *, needs_setup: bool) -> Verdict:
+        output = self.checkout.mask(verdict.output)
+        if shell.has_own_tmp and not verdict.is_pass:
+            output += _OWN_TMP_HINT
+        return verdict._replace(output=output, used_bytes=max(0, room - left), had_own_tmp=shell.has_own_tmp)
+
+    @contextlib.contextmanager
+    def _opened_shell(self, *, wants_own_tmp: bool) -> Iterator[GuardedShell]:
+        opened = self.shell().opened(is_trusted=self.is_trusted, wants_own_tmp=wants_own_tmp)
+        with keeping_modes(self._store), opened as shell:
+            yield shell
+
+    def _set_up_and_check(
+        self, run: Run, shell: GuardedShell, check: str, watch: Watch, deadline: float, *, needs_setup: bool
+    ) -> Verdict:
         def execute(step: str, line: str, *, may_cut: bool) -> Result:
             if not line:
                 return Result(0, "")
             watch.report(step, "")
             limit_s = min(run.options.idle_timeout_s, deadline - time.monotonic())
-            return self._run(run, line, limit_s, must_stop, may_cut=may_cut, max_output=watch.max_output)
+            result = self._run(run, shell, line, limit_s, must_stop, may_cut=may_cut, max_output=watch.max_output)
+            return Result(result.code, result.output + _hint(run, step, result))
 
         def must_stop() -> bool:
             return is_disk_full(self._store.folder) or watch.is_cancelled()
 
-        result = execute("setup", run.options.setup, may_cut=True)
+        with shell.lending_ssh_agent() if run.options.setup else contextlib.nullcontext():
+            result = execute("setup", run.options.setup, may_cut=True)
         if result.code is None or (result.code and needs_setup):
             return Verdict("setup-error", result.output, result.code is None)
         # Without a check of the base, nobody knows which files the check always changes.
@@ -197,11 +227,12 @@ class Workspace:
         self._require_space()
         return Verdict("filled-disk", f"{verdict.output}\n[the commands filled the disk]", was_stopped=True)
 
-    def _tear_down(self, run: Run) -> None:
+    def _tear_down(self, run: Run, shell: GuardedShell) -> None:
         try:
             if run.extra.teardown:
-                result = self._run(run, run.extra.teardown, _TEARDOWN_S, lambda: False, may_cut=True)
-                self.teardown_failure = "" if result.code == 0 else result.output or f"exit code {result.code}"
+                result = self._run(run, shell, run.extra.teardown, _TEARDOWN_S, lambda: False, may_cut=True)
+                output = result.output + _hint(run, "teardown", result)
+                self.teardown_failure = "" if result.code == 0 else output or f"exit code {result.code}"
         finally:
             self._end_commands()
         self._needs_teardown.unlink(missing_ok=True)
@@ -221,32 +252,10 @@ class Workspace:
         with turn(queue, run.name, run.extra.parallel_checks, keep_waiting, is_first=run.state == "starting") as has:
             yield has
 
-    def _configured(self) -> Profile | None:
-        """Return the profile as it is configured now, or None if it is built in."""
-        config = load_config(paths=self._paths)
-        profile = next((each for each in config.profiles if each.name == self._profile), None)
-        if not (profile or (self._profile in HARNESSES and config.clients.builtin_profiles)):
-            hint = f"restore it in {self._paths.config_file}"
-            raise ConfigError([f"there is no longer a profile {self._profile}"], hint=hint)
-        return profile
-
-    def _wrapper(self, run: Run, shell: tuple[str, ...]) -> Wrapper:
-        profile = self._configured()
-        env = profile.env if profile else {}
-        if profile and profile.sandbox:
-            top = self.checkout.path.resolve()
-            command = msgspec.structs.replace(profile, command=shell)
-            shell = sandboxed(command, top / run.folder, top, checkout_mounts(top), self._paths, os.environ)
-        elif not (run.options.skip_permissions or self.is_trusted):
-            extra = run.extra
-            shell = boundary_of(self.checkout.path, self._paths, os.environ | env, extra.read, extra.write).command(
-                shell
-            )
-        return Wrapper(shell, env)
-
     def _run(
         self,
         run: Run,
+        shell: GuardedShell,
         line: str,
         limit_s: float,
         must_stop: Callable[[], bool],
@@ -254,13 +263,13 @@ class Workspace:
         may_cut: bool,
         max_output: int = MAX_OUTPUT,
     ) -> Result:
-        wrapper = self._wrapper(run, run.shell_argv(pipefail=run.has_pipefail))
+        wrapper = shell.wrapper(run.shell_argv(pipefail=run.has_pipefail))
         script = strict(line, may_cut=may_cut) if run.has_pipefail else line
         _block_if_halting()
         self._may_have_processes = True
         result = run_command(script, self.cwd, wrapper, limit_s, must_stop, keep=True, max_output=max_output)
         _block_if_halting()
-        return Result(result.code, result.output + (_NOT_FOUND_HINT if result.code == _NOT_FOUND else ""))
+        return result
 
     def _require_space(self) -> None:
         if is_disk_full(self._store.folder):

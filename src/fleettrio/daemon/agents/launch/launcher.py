@@ -22,7 +22,7 @@ import trio
 
 from fleettrio._util.environment import agent_path, inheritable, without_secrets
 from fleettrio._util.observe import get_logger
-from fleettrio.config.boundary import checkout_of
+from fleettrio.boundary.rules import checkout_of
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
 from fleettrio.core.model.permit import Permit

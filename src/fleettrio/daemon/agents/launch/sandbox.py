@@ -4,7 +4,7 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from fleettrio.config.boundary import checkout_of
+from fleettrio.boundary.rules import checkout_of
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
 from fleettrio.config.sandbox import Mount, bind, checkout_mounts, existing, sandboxed

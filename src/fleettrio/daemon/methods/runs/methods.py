@@ -33,7 +33,7 @@ from fleettrio.deploy.services.logout import check_logout
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import branch_updates, edits, packing, results, starting, upkeep, views
-from fleettrio.runs.host.boundary import exposed_state
+from fleettrio.runs.host.boundary import describe_boundary
 from fleettrio.runs.host.updates import extra_options
 from fleettrio.schema import Done, Orphan, runs
 from fleettrio.schema.files import PIECE_BYTES, Downloaded
@@ -188,7 +188,7 @@ class RunMethods:
         else:
             source = self._launches.launcher.projects.find(request.project)
         started = await self._edit(starting.start, self._runners.folder, source, request, profiles, origin.host)
-        started.exposed = await self._on_disk(exposed_state, self._runners.store(started.id), self._paths)
+        await self._on_disk(describe_boundary, started, self._runners.store(started.id), self._paths)
         return started
 
     # --- reading and changing

@@ -7,7 +7,9 @@ import uuid
 from collections.abc import Mapping
 from pathlib import Path
 
-from fleettrio.config.boundary import CLAUDE_LOGIN, Boundary, cloud_paths, located
+from fleettrio.boundary.credentials import CLAUDE_LOGIN, cloud_paths
+from fleettrio.boundary.places import located
+from fleettrio.boundary.rules import Boundary
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.claude import configuration
 from fleettrio.integrations.harnesses.claude.sessions import is_saved
