@@ -3,23 +3,24 @@
 import json
 import os
 import subprocess
-import tempfile
-from pathlib import Path
 
+import msgspec
 import pytest
 
-from fleettrio.boundary.kernel import ABI_VARIABLE
+from fleettrio.boundary.kernel import ABI_VARIABLE, describe_unenforced, host_abi
 from fleettrio.core.model.permit import Permit
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.integrations.harnesses.confinement import confined
 from fleettrio.integrations.harnesses.unattended import Unattended
+from fleettrio.runs.host.boundary import describe_boundary
+from fleettrio.runs.model.records import Run
+from fleettrio.schema.runs import StartedRun
 from fleettrio.testing.fleet import Fleet
-from tests.e2e.network import OUTSIDE_TMP
+from tests.support.boundary import SECRETS, succeeds
 from tests.support.e2e.teams import new_project
 from tests.support.nights import DONE, Night
 from tests.support.runs import CHECK, PROFILE, await_run, review, run, shown
 
-SECRETS = (".ssh/id_ed25519", ".aws/credentials", ".codex/auth.json", ".claude.json", "dotfiles/key", "moved/key")
 PROJECT_PROVIDERS = {
     ".claude/settings.json": '{"env": {"CLAUDE_CODE_USE_BEDROCK": "1"}}',
     ".claude/settings.local.json": '{"env": {"CLAUDE_CODE_USE_BEDROCK": "1"}}',
@@ -28,29 +29,6 @@ PROJECT_PROVIDERS = {
     ".opencode/opencode.jsonc": '{"provider": {"amazon-bedrock": {}}}',
 }
 """A project's settings, which an agent can write, and which therefore open nothing."""
-
-
-@pytest.fixture
-def home(monkeypatch):
-    """Return a home with credentials. One of them is behind a symlink, and one in a relocated folder."""
-    with tempfile.TemporaryDirectory(prefix="ft-", dir=OUTSIDE_TMP) as name:
-        home = Path(name).resolve()
-        for variable in [
-            each for each in os.environ if each.startswith(("XDG_", "CODEX_", "CLAUDE_", "CARGO_", "DOCKER_"))
-        ]:
-            monkeypatch.delenv(variable)
-        monkeypatch.setenv("HOME", str(home))
-        monkeypatch.setenv("GNUPGHOME", str(home / "moved"))
-        for file in (*SECRETS, ".ssh/known_hosts", "Documents/thesis"):
-            (home / file).parent.mkdir(exist_ok=True)
-            (home / file).write_text(f"{file}\n")
-        (home / ".ssh/linked").symlink_to(home / "dotfiles/key")
-        yield home
-
-
-def succeeds(*commands):
-    """Return a script that prints the commands that succeed."""
-    return "".join(f"({command}) > /dev/null 2>&1 && echo '{command}'\n" for command in commands) + "true"
 
 
 @pytest.mark.parametrize("abi", ["2", "99"])
@@ -71,6 +49,7 @@ def test_a_check_that_an_agent_wrote_reaches_nothing_outside(home, monkeypatch, 
     refused = [
         *(f"cat ~/{file}" for file in SECRETS),
         "cat ~/Documents/thesis",
+        "cat ~/shop/README.md",
         "ln -s ~/.ssh/id_ed25519 link; cat link",
         "ln ~/.ssh/id_ed25519 hard",
         "cat ../../run.db ../../*.db",
@@ -91,19 +70,86 @@ def test_a_check_that_an_agent_wrote_reaches_nothing_outside(home, monkeypatch, 
     assert (home / "Documents/thesis").read_text() == "Documents/thesis\n"
 
 
+QUIET = 'test -n "$(cat ~/.aws/credentials 2> /dev/null)"'
+"""Takes a closed file for an empty one, as boto3 does."""
+
+
 @pytest.mark.parametrize(
-    ("options", "reason"),
+    ("options", "reason", "advice"),
     [
-        ({"setup": "cat ~/.ssh/id_ed25519", "check": "false"}, "setup-confined"),
-        ({"setup": "cat ~/.ssh/id_ed25519", "base_check": False}, "setup-confined"),
-        ({"setup": "true", "teardown": "date >> ~/Documents/log"}, "teardown-confined"),
-        ({"check": "cat ~/.ssh/id_ed25519 > /dev/null; false"}, "check-failed"),
+        ({"setup": "cat ~/.ssh/id_ed25519", "check": "false"}, "setup-confined", "--read ~/.ssh/id_ed25519"),
+        ({"setup": QUIET, "base_check": False}, "setup-confined", "--read ~/.aws/credentials"),
+        ({"setup": "true", "teardown": "date >> ~/Documents/log"}, "teardown-confined", "--write ~/Documents/log"),
+        ({"check": "rm $(mktemp -p ~/Documents)"}, "check-confined", "--write ~/Documents"),
+        ({"check": "date > ~/new && rm ~/new"}, "check-confined", "HOME=$(mktemp -d) before the command"),
+        ({"check": "cat ~/.ssh/id_ed25519 > /dev/null; false"}, "check-failed", ""),
     ],
 )
-def test_the_boundary_is_blamed_for_a_failure_only_if_it_is_the_cause(home, monkeypatch, options, reason):
+def test_the_boundary_is_blamed_for_a_failure_only_if_it_is_the_cause(home, monkeypatch, options, reason, advice):
     view = Night(home, monkeypatch, [], **options).finish()
     assert (view.summary.state, view.summary.reason) == ("refused", reason)
-    assert "Permission denied" in view.detail
+    assert view.detail.partition("would open: ")[2].partition("]")[0] == advice
+    assert "Express" not in view.detail
+
+
+def test_a_check_that_fails_once_is_not_blamed_on_the_boundary(home, monkeypatch):
+    check = "if mkdir ~/.cache/once 2> /dev/null; then echo connection timed out; exit 1; fi"
+    view = Night(home, monkeypatch, [("touch a", DONE)], check=check).finish()
+    assert (view.summary.state, view.summary.exit_code) == ("finished", 0)
+    assert ["flaky" in warning and "connection timed out" in warning for warning in view.warnings] == [True]
+
+
+@pytest.mark.parametrize(
+    ("setup", "hint"), [("source activate", "the variables of set-up do not reach"), ("true", "fleettrio restart")]
+)
+def test_a_program_that_the_check_lacks_gets_one_hint(home, monkeypatch, setup, hint):
+    view = Night(
+        home, monkeypatch, [], base="echo 'PATH=$PWD/tools:$PATH' > activate", setup=setup, check="shoptest"
+    ).finish()
+    assert (view.summary.reason, hint in view.detail, view.detail.count("\n[")) == ("check-failed", True, 1)
+
+
+def test_a_clone_outside_the_home_folder_is_closed_with_its_worktrees(home, monkeypatch):
+    monkeypatch.setenv("HOME", str(home / "Documents"))
+    base = "git worktree add -q --detach ../second; echo key | tee a.out ../second/a.out"
+    check = succeeds(*(f"cat {home}/{file}" for file in ("dotfiles/key", "shop/a.out", "second/a.out")))
+    night = Night(home, monkeypatch, [("touch a", DONE)], base=base, check=check, base_check=False)
+    night.work()
+    assert night.store.task(1).output.splitlines() == [f"cat {home}/dotfiles/key"]
+
+
+def test_a_run_keeps_the_boundary_with_which_it_has_started(home, monkeypatch):
+    """The record of a run from 0.7.0 lacks these fields."""
+    check = succeeds("cat ~/Documents/thesis", "cat ~/.ssh/id_ed25519", "date > ~/Documents/thesis")
+    night = Night(home, monkeypatch, [("touch a", DONE)], check=check, base_check=False)
+    fields = msgspec.to_builtins(night.store.run())
+    del fields["closed_folders"], fields["landlock_abi"]
+    earlier = msgspec.convert(fields, Run)
+    with night.store.editing_run() as stored:
+        stored.closed_folders, stored.landlock_abi = earlier.closed_folders, earlier.landlock_abi
+    night.work()
+    assert night.store.task(1).output.splitlines() == ["cat ~/Documents/thesis"]
+    assert left_open(night)[0] == "home"
+
+
+@pytest.mark.parametrize(
+    ("abi", "expected"),
+    [(2, ["truncation", "signals", "sockets"]), (5, ["signals", "sockets"]), (6, ["sockets"]), (9, [])],
+)
+def test_a_run_claims_only_what_its_kernel_enforces(home, monkeypatch, abi, expected):
+    if host_abi() < abi:
+        pytest.skip(f"the kernel lacks Landlock ABI {abi}")
+    monkeypatch.setenv(ABI_VARIABLE, str(abi))
+    night = Night(home, monkeypatch, [], check="true")
+    monkeypatch.delenv(ABI_VARIABLE)  # a newer kernel does not narrow it
+    assert left_open(night) == expected
+    assert describe_unenforced(expected).count("before Linux") == len(expected)
+
+
+def left_open(night):
+    started = StartedRun(id="", name="", is_new=True)
+    describe_boundary(started, night.store, night.paths)
+    return started.left_open
 
 
 def test_a_refusal_names_the_options_that_cure_it_and_the_next_run_keeps_them(home):
@@ -133,6 +179,7 @@ def test_a_refusal_names_the_options_that_cure_it_and_the_next_run_keeps_them(ho
 
         done = run(host, repo, ["DO: touch b"], "--write", "~")
         assert (done.code, "can reach the host's keys" in done.err) == (0, True)
+        assert "is closed" not in done.text
 
         done = run(host, repo, ["DO: touch c"], "--new", "--read", "", "--write", "", "--skip-permissions", "--wait")
         assert (done.code, "checks may do anything that your account" in done.text) == (0, True), done.err
