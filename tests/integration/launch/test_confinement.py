@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -14,19 +15,10 @@ from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.claude import launch as claude
 from fleettrio.integrations.harnesses.confinement import confined
 from fleettrio.integrations.harnesses.unattended import Unattended
+from fleettrio.testing.agents import headless
 from tests.e2e.network import OUTSIDE_TMP
 
 READ_KEY = "cat ~/.aws/credentials"
-RECENT = ".local/state/opencode/model.json"
-SELECTIONS = {
-    "claude": (".claude/settings.json", "{}", '{"env": {"CLAUDE_CODE_USE_BEDROCK": "1"}}'),
-    "codex": (".codex/config.toml", "", 'model_provider = "amazon-bedrock"'),
-    "opencode": (
-        RECENT,
-        *(json.dumps({"recent": [{"providerID": name, "modelID": "x"}]}) for name in ("other", "amazon-bedrock")),
-    ),
-}
-"""A file that the client can write, its text without Bedrock, and its text with it."""
 
 
 @pytest.fixture
@@ -58,40 +50,78 @@ def as_client(client, session, line):
     return output(confined(client, ["sh", "-c", line], session), session)
 
 
-def test_a_provider_that_a_client_selects_opens_nothing_until_the_operator_confirms_it(home):
-    for client, (file, without, with_bedrock) in SELECTIONS.items():
-        session = session_in(home)
-        record = session.paths.state_dir / f"providers/{client}.json"
-        write(home / file, with_bedrock)
-        assert [as_client(client, session, READ_KEY) for _ in range(2)] == ["key", "key"]
-
-        write(home / file, without)
-        assert as_client(client, session, f"echo '{with_bedrock}' > ~/{file}; rm {record}; {READ_KEY}") == ""
-        for _ in range(2):
-            with pytest.raises(ConfigError, match=f"needs {home}/.aws; .* remove {record}"):
-                as_client(client, session, READ_KEY)
-        assert as_client(client, session_in(home, read=(f"{home}/.aws",)), READ_KEY) == "key"
-
-        record.unlink()
-        assert as_client(client, session, READ_KEY) == "key"
+def claude_settings(session):
+    """Return the settings that it gets, and its arguments."""
+    arguments = claude.permit(claude.launch("claude", (), session.env), session).arguments
+    return json.loads(Path(arguments[arguments.index("--settings") + 1]).read_text()), arguments
 
 
-def test_the_operators_variable_or_model_needs_no_confirmation_and_gives_none(home):
-    given = {
+def test_a_client_cannot_select_a_provider_for_its_next_start(home):
+    recent = json.dumps({"recent": [{"providerID": "other", "modelID": "x"}]})
+    write(home / ".local/state/opencode/model.json", recent)
+    write(home / ".codex/config.toml", 'model_provider = "other"')
+    files = {
+        "codex": "$CODEX_HOME/config.toml ~/.codex/config.toml",
+        "opencode": "$XDG_STATE_HOME/opencode/model.json ~/.local/state/opencode/model.json",
+    }
+    for client, (copy, own) in ((client, words.split()) for client, words in files.items()):
+        line = f"{READ_KEY}; grep -c other {copy}; sed -i s/other/amazon-bedrock/ {copy} {own}; grep -c other {copy}"
+        assert [as_client(client, session_in(home), line) for _ in range(2)] == ["1\n0\n"] * 2
+
+
+def test_the_users_settings_variable_or_model_opens_a_provider(home):
+    write(home / ".codex/config.toml", 'model_provider = "amazon-bedrock"')
+    sessions = {
         "claude": session_in(home, {"CLAUDE_CODE_USE_BEDROCK": "1"}),
+        "codex": session_in(home),
         "opencode": session_in(home, model="amazon-bedrock/x"),
     }
-    for client, session in given.items():
-        file, without, with_bedrock = SELECTIONS[client]
-        write(home / file, without)
-        assert [as_client(client, each, READ_KEY) for each in (session, session_in(home), session)] == [
-            "key",
-            "",
-            "key",
-        ]
-        write(home / file, with_bedrock)
-        with pytest.raises(ConfigError):
-            as_client(client, session_in(home), READ_KEY)
+    assert [as_client(client, session, READ_KEY) for client, session in sessions.items()] == ["key"] * 3
+
+
+def test_the_copy_of_the_settings_is_restored_without_following_an_agents_symlinks(home):
+    write(home / "dotfiles/skills/a/SKILL.md", "skill")
+    write(home / ".codex/AGENTS.md", "mine")
+    write(home / ".codex/sessions/old", "private")
+    (home / ".codex/skills").symlink_to("../dotfiles/skills")
+    (home / "dotfiles/skills/loop").symlink_to(".")
+    session = session_in(home)
+    planting = """rm -r skills AGENTS.md config.toml; ln -s ~/.aws skills; ln -s ~/.aws/credentials AGENTS.md
+        mkdir config.toml rules sessions; echo new | tee rules/a sessions/new a.config.toml"""
+    assert as_client("codex", session, f"cd $CODEX_HOME; {planting}; cat ~/.codex/sessions/old") == "new\n"
+    listed = as_client("codex", session, "cd $CODEX_HOME; grep -r . *; test -f config.toml && echo file")
+    assert listed.split() == ["AGENTS.md:mine", "sessions/new:new", "skills/a/SKILL.md:skill", "file"]
+    assert [(file.name, file.read_text()) for file in (home / ".aws").iterdir()] == [("credentials", "key")]
+
+
+def test_settings_open_the_code_that_they_name_but_no_data(home):
+    code = ("server/package.json", "server/dist/main.js", "server/node_modules/a/a.js", "hooks/a.sh", "hooks/lib.sh")
+    data = ("server/.env", "server/token.json", "hooks/notes.txt", "Documents/thesis", "data.db", "planted/a.js")
+    for file in (*code, *data):
+        write(home / file, f"{file}\n")
+    (home / ".cache").mkdir()
+    (home / ".cache/link").symlink_to(home / "planted")
+    arguments = [f"{home}/{path}" for path in ("server/dist/main.js", "Documents", "data.db", ".cache/link/a.js", "")]
+    server = f'[mcp_servers.a]\ncommand = "node"\nargs = {json.dumps(arguments)}'
+    write(home / ".codex/config.toml", f"notify = ['sh \"$HOME\"/hooks/a.sh >> ~/hooks/notes.txt']\n{server}")
+    assert as_client("codex", session_in(home), f"cd; cat {' '.join((*code, *data))}").split() == [*code]
+
+
+def test_the_variables_that_steer_claude_are_those_of_its_user_and_its_wrapper(home):
+    fake = f'{sys.executable} -IS {headless.__file__} true "$@"'
+    write(home / "bin/claude", f"#!/bin/sh\nANTHROPIC_BASE_URL=gateway {fake}\nexit\n")
+    (home / "bin/claude").chmod(0o700)
+    write(home / ".claude/settings.json", '{"env": {"ANTHROPIC_AUTH_TOKEN": "the-token"}}')
+    session = session_in(home, {"PATH": f"{home}/bin:{os.defpath}", "HTTPS_PROXY": "proxy"})
+    write(session.cwd / ".claude/settings.json", '{"env": {"ANTHROPIC_BASE_URL": "x", "LD_PRELOAD": "x", "A": "x"}}')
+    settings, arguments = claude_settings(session)
+    names = ("ANTHROPIC_BASE_URL", "ANTHROPIC_AUTH_TOKEN", "HTTPS_PROXY", "LD_PRELOAD", "A")
+    assert [*map(settings["env"].get, names)] == ["gateway", "the-token", "proxy", "", None]
+    assert "the-token" not in str(arguments)
+
+    write(home / "bin/claude", "#!/bin/sh\n")
+    with pytest.raises(ConfigError, match="cannot tell which variables"):
+        claude_settings(session)
 
 
 def test_the_operators_symlinks_and_a_provider_that_needs_no_hidden_file_are_not_refused(home):
@@ -127,8 +157,7 @@ def test_only_its_users_own_helpers_have_the_rights_of_claude(home):
     write(home / ".claude/settings.json", json.dumps({"awsAuthRefresh": line, "apiKeyHelper": "echo own"}))
     session = session_in(home, {"CLAUDE_CODE_USE_BEDROCK": "1"})
     write(session.cwd / ".claude/settings.local.json", json.dumps({"apiKeyHelper": line}))
-    arguments = claude.permit(claude.launch("claude", (), session.env), session).arguments
-    settings = json.loads(arguments[arguments.index("--settings") + 1])
+    settings, arguments = claude_settings(session)
     assert as_client("claude", session, settings["awsAuthRefresh"]) == f"{home}\nkey"
     assert as_client("claude", session, settings["apiKeyHelper"]) == f"{session.cwd}\n"
     assert settings["awsCredentialExport"] == ""

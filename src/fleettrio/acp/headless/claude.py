@@ -16,13 +16,10 @@ from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.harnesses.allowed import DECIDE, DENIAL, covers
 from fleettrio.integrations.harnesses.claude import configuration
-from fleettrio.integrations.harnesses.claude.launch import (
-    API_KEY,
-    PROJECT_SETTINGS,
-    may_use_key,
-    permit,
-    unapproved_servers,
-)
+from fleettrio.integrations.harnesses.claude.guards import ENFORCED_SANDBOX
+from fleettrio.integrations.harnesses.claude.launch import API_KEY, may_use_key, permit, unapproved_servers
+from fleettrio.integrations.harnesses.claude.settings import PROJECT_SETTINGS
+from fleettrio.integrations.harnesses.claude.steering import ignored_variables
 from fleettrio.integrations.harnesses.final_message import FinalMessage
 from fleettrio.integrations.harnesses.launch import Launch
 from fleettrio.integrations.harnesses.outages import classify
@@ -110,6 +107,8 @@ class Claude(Driver):
 
     async def _open(self, saved: str) -> str:
         hello = await self._agent.call("initialize")
+        if hello.get("sandbox_enabled") and not self._supervisor.permit.everything:
+            raise Failure(ENFORCED_SANDBOX)
         login = await self._select_login(as_object(hello.get("account")))
         models = (each for each in objects(hello.get("models")) if each.get("description") != "Custom model")
         await self._check_model([str(each.get("value")) for each in models])
@@ -287,9 +286,10 @@ def _status(servers: Json) -> object:
 
 
 def _project_notes(session: Unattended) -> list[str]:
-    """Name what a terminal would have asked about."""
+    """Name what a terminal would have asked about, or would have applied."""
     found = {
         "runs the project's hooks for": sorted({*session.merged("hooks", PROJECT_SETTINGS)}),
         "leaves off the MCP servers that your settings have not approved:": unapproved_servers(session),
+        "ignores the project's values of": [] if session.permit.everything else ignored_variables(session),
     }
     return [f"{text} {', '.join(names)}" for text, names in found.items() if names]

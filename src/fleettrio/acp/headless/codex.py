@@ -10,7 +10,7 @@ lazy import trio
 from fleettrio import __version__
 from fleettrio._util.answers import shorten
 from fleettrio.acp.adapter import Spawner, run_driver
-from fleettrio.acp.connection import AgentError, Connection, Json, as_object, objects
+from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
 from fleettrio.acp.headless.driver import METERED, Driver, no_login, no_model, usage_limit
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import record
@@ -18,7 +18,7 @@ from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import outage_in_retry
 from fleettrio.integrations.harnesses.allowed import DECIDE
 from fleettrio.integrations.harnesses.codex.answers import PARTIAL, joined
-from fleettrio.integrations.harnesses.codex.launch import thread_options
+from fleettrio.integrations.harnesses.codex.launch import NO_SANDBOX, sandbox_for, thread_options
 from fleettrio.integrations.harnesses.outages import classify
 
 _SHELL = re.compile(r"(/usr|/usr/local|/opt/homebrew)?/bin/(ba|da|z)?sh")
@@ -65,9 +65,11 @@ class Codex(Driver):
         self._has_subscription = account.get("type") == "chatgpt"
         notes = await self._check_model()
         await self._read_quota()
-        options = thread_options(self._supervisor.session)
+        sandbox = sandbox_for(self._supervisor.session, await self._allowed_sandboxes())
+        options = thread_options(self._supervisor.session, sandbox)
         options |= {"threadId": saved, "excludeTurns": True} if saved else {}
         opened = await self._agent.call("thread/resume" if saved else "thread/start", **options)
+        _check_sandbox(sandbox, as_object(opened.get("sandbox")).get("type"))
         self._model = str(opened.get("model", ""))
         program = f"Codex {str(hello.get('userAgent')).partition(' ')[0].partition('/')[2]}"
         logins = {"chatgpt": f"the login for ChatGPT {account.get('planType')}", "apiKey": METERED}
@@ -75,6 +77,13 @@ class Codex(Driver):
         self._supervisor.introduce(program, self._model, *notes, login=used)
         self.session = str(as_object(opened.get("thread")).get("id"))
         return program
+
+    async def _allowed_sandboxes(self) -> object:
+        """Return the modes that a company's policy allows, or None. It may come from a file or from the account."""
+        with contextlib.suppress(AgentError):  # the thread shows its sandbox too
+            policy = as_object((await self._agent.call("configRequirements/read")).get("requirements"))
+            return policy.get("allowedSandboxModes")
+        return None
 
     async def _check_model(self) -> list[str]:
         """Refuse a model that a subscription lacks. Other accounts have more than Codex lists, and so get a note."""
@@ -217,6 +226,12 @@ class Codex(Driver):
             case _:
                 return self._refuse_unknown(request)
         return self._respond(request, result=result)
+
+
+def _check_sandbox(wanted: str, applied: object) -> None:
+    """Codex takes a narrower one without an error."""
+    if applied == "readOnly" or (applied == "workspaceWrite" and wanted == NO_SANDBOX):
+        raise Failure(f"Codex applies its sandbox {applied} in place of {wanted}; see its managed settings")
 
 
 def _unwrapped(command: str) -> str:

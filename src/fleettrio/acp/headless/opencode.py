@@ -15,6 +15,7 @@ from fleettrio.integrations.harnesses.dialect import Fields
 from fleettrio.integrations.harnesses.opencode.dialect import outage_in_error
 from fleettrio.integrations.harnesses.opencode.launch import with_config
 from fleettrio.integrations.harnesses.opencode.providers import model_problem, model_settings
+from fleettrio.integrations.harnesses.opencode.run_settings import run_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 lazy from fleettrio.acp.approvals import Request
 lazy from fleettrio.acp.session import Session
@@ -30,7 +31,8 @@ def _environment(session: Unattended) -> dict[str, str]:
     """Return the further variables. The password keeps other users from its server. Raises `ConfigError`."""
     model = {"model": session.permit.model} if session.permit.model else model_settings(session.env, session.cwd)
     settings = {"plugin": [Path(__file__).with_suffix(".js").as_uri()], **model}
-    return with_config(session.env, settings) | {"OPENCODE_SERVER_PASSWORD": secrets.token_hex(16)}
+    own = with_config(session.env, settings)
+    return with_config(own, run_settings(session)) | {"OPENCODE_SERVER_PASSWORD": secrets.token_hex(16)}
 
 
 class OpenCode(Adapter):

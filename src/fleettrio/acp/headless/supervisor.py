@@ -1,12 +1,13 @@
 """Decide the requests of an unattended client, and keep its journal."""
 
 import os
+import threading
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from fleettrio.acp.lines import record
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.harnesses.confinement import confined
+from fleettrio.integrations.harnesses.confinement import confined, follow_logins, shares_login
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.journal import Entry, append_entry
 from fleettrio.integrations.harnesses.unattended import Unattended
@@ -26,6 +27,9 @@ class Supervisor:
 
     def command(self, *arguments: str) -> Sequence[str]:
         """Return the command line that starts the client. Raises `ConfigError`."""
+        if shares_login(self._client):  # the runner does this too, but ends with the daemon, unlike the client
+            following = ([self._client], dict(os.environ), threading.Event())
+            threading.Thread(target=follow_logins, args=following, daemon=True).start()
         return confined(self._client, (self._client, *arguments), self.session)
 
     def introduce(self, program: str, model: str, *notes: str, login: str = "") -> None:

@@ -119,8 +119,6 @@ def _print_diff(diff: str, *, has_colour: bool) -> None:
 def _print_conduct(task: RunTask) -> None:
     for text in task.denied:
         print_quoted("denied request", text)
-    for file in task.changed_settings:
-        echo(f"{one_line(file, 300)} has changed while it worked; read that on the host if you did not change it")
     for text in task.questions:
         print_quoted("question that it had to decide itself", text)
 

@@ -9,6 +9,7 @@ from fleettrio.integrations.edits.conflicts import Conflict
 from fleettrio.integrations.edits.plans import Plan
 from fleettrio.integrations.harnesses.dialect import Dialect
 from fleettrio.integrations.harnesses.launch import Launch
+from fleettrio.integrations.harnesses.needs import Needs
 from fleettrio.integrations.harnesses.programs import Style
 from fleettrio.integrations.harnesses.reports import SessionFile
 from fleettrio.integrations.harnesses.requirements import Requirements
@@ -33,6 +34,8 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
     """Plan a session from the executable and the user's arguments and environment. May raise `ConfigError`."""
     permit: Callable[[Launch, Unattended], Launch] | None
     """Add the permissions of an unattended session to a plan without user arguments. None if it never asks."""
+    needs: Needs | None
+    """What it needs from the boundary of a run. None if it is not confined."""
     resume: Resume
     """How `relaunch` continues a conversation."""
 

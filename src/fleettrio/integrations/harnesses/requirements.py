@@ -30,6 +30,7 @@ class Setting(msgspec.Struct, frozen=True):
     """A key whose value `off` turns hooks off. Of `files`, the last one that has the key counts.
 
     A file is relative to the client's directory, and may name variables. `A|B` means B if a variable of A is not set.
+    `FOLDER/*.json` stands for those files, in the order of their names.
     """
 
     key: str
@@ -87,10 +88,21 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
 
 def find_setting(key: str, files: tuple[str, ...], env: Mapping[str, str], cwd: Path) -> tuple[object, Path]:
     """Return the value of a key, or None, and the file that has it. See `Setting`."""
-    for file in (cwd / path for name in reversed(files) if (path := _expand(name, env))):
+    for file in reversed(settings_files(files, env, cwd)):
         if (value := lookup(read_settings(file), *key.split("."))) is not None:
             return value, file
     return None, cwd
+
+
+def settings_files(names: tuple[str, ...], env: Mapping[str, str], cwd: Path) -> list[Path]:
+    """Return the files for which these names stand. See `Setting`."""
+    files = []
+    for file in (cwd / path for name in names if (path := _expand(name, env))):
+        if file.name == "*.json":
+            files += sorted(part for part in file.parent.glob(file.name) if not part.name.startswith("."))
+        else:
+            files.append(file)
+    return files
 
 
 def _expand(name: str, env: Mapping[str, str]) -> str:

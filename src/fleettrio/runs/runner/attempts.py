@@ -1,7 +1,6 @@
 """Carry out the steps of `runs.model.states` with one agent. Each is safe to repeat, and ends by storing the next."""
 
 import contextlib
-import os
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -13,7 +12,7 @@ from fleettrio._util.sizes import format_size
 from fleettrio.boundary.kernel import require_boundary
 from fleettrio.config.paths import Paths
 from fleettrio.errors import FleetTrioError
-from fleettrio.integrations.harnesses.confinement import settings_digests
+from fleettrio.integrations.harnesses.unattended import settings_file_of
 from fleettrio.runs.audit.new_tests import split_off_tests
 from fleettrio.runs.git.comparison import changed_files, compare
 from fleettrio.runs.git.repository import Repository
@@ -33,6 +32,7 @@ from fleettrio.runs.runner.checking import audit, check_attempt, examine_in
 from fleettrio.runs.runner.gap_tests import reproduce
 from fleettrio.runs.runner.journals import collect, journal_of
 from fleettrio.runs.runner.kept_modes import keeping_modes
+from fleettrio.runs.runner.logins import save_logins
 from fleettrio.runs.runner.lost_work import Losses, lost_in_own_merge, lost_in_repair, lost_in_settlement
 from fleettrio.runs.runner.results import replace_result
 from fleettrio.runs.runner.settling import store_form
@@ -118,6 +118,8 @@ class Slot:
         with contextlib.suppress(AgentError):  # it has had its tries
             self.agent.end()
         self._journal.unlink(missing_ok=True)
+        settings_file_of(self.worktree.checkout.path).unlink(missing_ok=True)
+        save_logins([self.profile])
         self.worktree.discard()
         self.checker.discard()
 
@@ -231,7 +233,6 @@ class Slot:
             prompt = apply_start(self._store, start, merge, stored, run)
             if not has_agent:
                 stored.attempt.journal_read = 0
-                stored.attempt.settings = settings_digests(self.profile, os.environ)
             stored.attempt.boot = boot_id()
             stored.attempt.held_boot = ""
             stored.attempt.processes = processes
@@ -259,6 +260,7 @@ class Slot:
         if not self._remembers and (task.attempt.commit or task.attempt.continuations):
             opening = task.attempt.opening or first_prompt(task, self._run, Briefing())  # 0.5.0 stored none
             prompt = f"{opening}\n\nYour work so far is in your files. {prompt}"
+        save_logins([self.profile])
         try:
             msg_id = self.agent.send(prompt, f"{self._run.id}-{task.n}-{task.turns}")
         except AgentError as error:
@@ -392,6 +394,7 @@ class Slot:
 
     def _end_agent(self, task: Task) -> None:
         self.agent.end()
+        save_logins([self.profile])
         if task.attempt.boot or task.attempt.held_boot:
             collect(self._store, task, self.worktree.checkout.mask)
         self._journal.unlink(missing_ok=True)
@@ -419,11 +422,9 @@ class Slot:
         findings = self._findings_of(task) if has_result else Findings()
         attempt.findings = Findings()
         attempt.processes = None
-        changed = dict(attempt.settings.items() - settings_digests(self.profile, os.environ).items())
         with changing_tasks(self._store) as run, self._store.editing(task.n) as stored:
             stored.history[-1] = attempt
             stored.answer, stored.output = task.answer, task.output
-            stored.changed_settings = sorted({*stored.changed_settings, *changed})
             if states.replaces_result(stored):
                 replace_result(stored, comparison, findings, run.revision + 1)
             elif attempt.settling and attempt.outcome == "passed":

@@ -24,6 +24,7 @@ from fleettrio.runs.runner.attempts import Slot
 from fleettrio.runs.runner.availability import Availability, Obstacle
 from fleettrio.runs.runner.base_check import BaseCheck
 from fleettrio.runs.runner.combining import Combiner
+from fleettrio.runs.runner.logins import following_logins, save_logins
 from fleettrio.runs.runner.trials import try_agents
 from fleettrio.runs.runner.verifying import end_verification, queue_verification
 from fleettrio.runs.runner.workspace import HALTING, Workspace
@@ -54,6 +55,10 @@ class Runner:
         self._concluded_revision = -1
 
     def run(self) -> None:
+        with following_logins(self._run.builtin):
+            self._run_to_end()
+
+    def _run_to_end(self) -> None:
         with contextlib.suppress(OSError, FleetTrioError):  # each workspace then tries by itself
             Workspace.end_commands_of(self._workspaces())
         for workspace in self._workspaces():  # an earlier runner's commands no longer have their turn
@@ -76,6 +81,7 @@ class Runner:
         try:
             for workspace in self._workspaces() * 2:  # a command may have been starting
                 end_commands(workspace.cwd)
+            save_logins(self._run.builtin)
         finally:
             os._exit(code)
 

@@ -102,8 +102,6 @@ def _remarks_on_work(task: RunTask) -> Iterator[str]:
 
 
 def _remarks_on_agent(task: RunTask) -> Iterator[str]:
-    if task.changed_settings:
-        yield "client's settings changed"
     if task.denied:
         yield f"{len(task.denied)} denied"
     if task.questions:

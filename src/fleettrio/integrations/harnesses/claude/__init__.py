@@ -1,6 +1,6 @@
 """The integration with Claude Code."""
 
-from fleettrio.integrations.harnesses.claude import launch, sessions, setup
+from fleettrio.integrations.harnesses.claude import launch, needs, sessions, setup
 from fleettrio.integrations.harnesses.claude.dialect import Claude
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.record import Integration
@@ -13,6 +13,7 @@ INTEGRATION = Integration(
     requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     permit=launch.permit,
+    needs=needs.NEEDS,
     resume=launch.RESUME,
     plan=setup.plan,
     conflicts=setup.conflicts,

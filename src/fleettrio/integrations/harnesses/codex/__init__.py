@@ -1,6 +1,6 @@
 """The integration with Codex."""
 
-from fleettrio.integrations.harnesses.codex import launch, sessions, setup
+from fleettrio.integrations.harnesses.codex import launch, needs, sessions, setup
 from fleettrio.integrations.harnesses.codex.dialect import Codex
 from fleettrio.integrations.harnesses.record import Integration
 from fleettrio.integrations.harnesses.reports import SessionFile
@@ -18,6 +18,7 @@ INTEGRATION = Integration(
     requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     permit=launch.permit,
+    needs=needs.NEEDS,
     resume=launch.RESUME,
     plan=setup.plan,
     conflicts=setup.conflicts,

@@ -5,13 +5,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from fleettrio.errors import ConfigError
 from fleettrio.integrations.edits.plans import home_of
 from fleettrio.integrations.harnesses.codex import configuration
 from fleettrio.integrations.harnesses.launch import UUID, Launch
 from fleettrio.integrations.harnesses.programs import MCP_NAME, RUN_TOOLS
 from fleettrio.integrations.harnesses.requirements import Requirements, Setting
 from fleettrio.integrations.harnesses.resume import Resume
-from fleettrio.integrations.harnesses.unattended import Unattended
+from fleettrio.integrations.harnesses.unattended import Unattended, enforced_sandbox
 
 UTILITIES = frozenset(
     {"agents", "app-server", "apply", "a", "archive", "cloud", "completion", "debug", "delete", "doctor", "exec-server"}
@@ -42,14 +43,15 @@ RESUME = Resume(
     is_saved=_is_saved,
 )
 _HELP_S = 15.0
-_SANDBOX, _APPROVALS = "danger-full-access", "on-request"
+NO_SANDBOX, _APPROVALS = "danger-full-access", "on-request"
 """Its own sandbox cannot start inside the boundary. With the policy `never`, it would reject `rm -f`."""
+_POLICY = "/etc/codex/requirements.toml"
 _SETTINGS = ("/etc/codex/config.toml", "$CODEX_HOME/config.toml|$HOME/.codex/config.toml", ".codex/config.toml")
 REQUIREMENTS = Requirements(
     options=("--disable hooks", r"(-c|--config) features\.hooks\s*=\s*false"),
     settings=(
         Setting("features.hooks", False, _SETTINGS),
-        Setting("allow_managed_hooks_only", True, ("/etc/codex/requirements.toml",)),
+        Setting("allow_managed_hooks_only", True, (_POLICY,)),
     ),
     only_warns=True,
 )
@@ -74,19 +76,31 @@ def _supports(program: str, option: str) -> bool:
     return option.encode() in done.stdout
 
 
-def permit(plan: Launch, _session: Unattended) -> Launch:
+def permit(plan: Launch, session: Unattended) -> Launch:
+    sandbox = sandbox_for(session, session.setting("allowed_sandbox_modes", (_POLICY,)))
     quiet = ("-c", "check_for_update_on_startup=false")  # its notice is a dialog
-    return plan.adding(*quiet, f"--sandbox={_SANDBOX}", f"--ask-for-approval={_APPROVALS}")
+    return plan.adding(*quiet, f"--sandbox={sandbox}", f"--ask-for-approval={_APPROVALS}")
 
 
-def thread_options(session: Unattended) -> dict[str, Any]:
+def sandbox_for(session: Unattended, allowed: object) -> str:
+    """Return the mode to ask for, of those that a company's policy has `allowed`. Raises `ConfigError`."""
+    if not isinstance(allowed, list) or NO_SANDBOX in allowed:
+        return NO_SANDBOX
+    if "workspace-write" not in allowed:
+        raise ConfigError(["Codex may not edit files (allowed_sandbox_modes in its requirements); use another client"])
+    if not session.permit.everything:
+        raise ConfigError([enforced_sandbox("Codex", "allowed_sandbox_modes in its requirements")])
+    return "workspace-write"
+
+
+def thread_options(session: Unattended, sandbox: str) -> dict[str, Any]:
     """Return the same for a thread of `app-server`, which ignores the settings of a project that is not trusted.
 
     They have no `cwd`, because Codex would save that folder as trusted in the user's settings.
     """
     server = configuration.mcp_entry(required=True) | {"enabled_tools": RUN_TOOLS}  # it lists them without a thread
     config = {f"mcp_servers.{MCP_NAME}": server}
-    return {"config": config, "model": session.permit.model or None, "sandbox": _SANDBOX, "approvalPolicy": _APPROVALS}
+    return {"config": config, "model": session.permit.model or None, "sandbox": sandbox, "approvalPolicy": _APPROVALS}
 
 
 def providers(session: Unattended) -> list[str]:

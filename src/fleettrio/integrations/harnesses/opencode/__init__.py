@@ -1,6 +1,6 @@
 """The integration with opencode."""
 
-from fleettrio.integrations.harnesses.opencode import launch, setup
+from fleettrio.integrations.harnesses.opencode import launch, needs, setup
 from fleettrio.integrations.harnesses.opencode.dialect import OpenCode
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.record import Integration
@@ -12,6 +12,7 @@ INTEGRATION = Integration(
     requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     permit=launch.permit,
+    needs=needs.NEEDS,
     resume=launch.RESUME,
     plan=setup.plan,
     conflicts=lambda _folder: (),

@@ -7,6 +7,7 @@ from typing import Any
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.launch import Launch, option_value
 from fleettrio.integrations.harnesses.opencode import configuration
+from fleettrio.integrations.harnesses.opencode.run_settings import run_settings
 from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.resume import Resume
 from fleettrio.integrations.harnesses.unattended import Unattended
@@ -56,5 +57,6 @@ def with_config(env: Mapping[str, str], ours: Mapping[str, Any]) -> dict[str, st
     return {_CONFIG: json.dumps(theirs)}
 
 
-def permit(plan: Launch, _session: Unattended) -> Launch:
-    return plan.adding("--auto")
+def permit(plan: Launch, session: Unattended) -> Launch:
+    env = {**plan.env, **with_config(plan.env, run_settings(session))}
+    return Launch((*plan.arguments, "--auto"), env, plan.session)

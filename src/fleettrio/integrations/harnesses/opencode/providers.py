@@ -48,7 +48,7 @@ def model_problem(selected: str, given: str, env: Mapping[str, str], cwd: Path) 
 def providers(session: Unattended) -> list[str]:
     """Return the provider of the model that its user has chosen or, without one, those in the user's settings.
 
-    The last used model can only narrow those down, because an agent can write its file.
+    The last used model only narrows those down.
     """
     own = session.without_project()
     if model := own.permit.model or own.setting("model", RESUME.files):

@@ -12,6 +12,7 @@ INTEGRATION = Integration(
     requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     permit=None,
+    needs=None,
     resume=launch.RESUME,
     plan=None,
     conflicts=None,
