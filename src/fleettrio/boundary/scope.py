@@ -78,6 +78,8 @@ def open_scope(boundary: Boundary, *, wants_own_tmp: bool = False) -> Iterator[S
 
 
 def _needs_shared_tmp(boundary: Boundary) -> bool:
-    """Return whether something lies in `/tmp` that the rules name, such as the checkout or a `--read` path."""
-    replaced = real((TMP, os.environ.get("TMPDIR", TMP)))
-    return any(is_below(path, real([TMP])) for path in (*boundary.read, *boundary.write) if path not in replaced)
+    """Return whether the rules name something in `/tmp`, such as the checkout or a database's socket."""
+    replaced = (*real((TMP, os.environ.get("TMPDIR", TMP))), boundary.scratch)
+    named = (*boundary.read, *boundary.write, *boundary.sockets)
+    shared = real([TMP])
+    return any(is_below(path, shared) for path in named if path not in replaced)

@@ -515,7 +515,7 @@ class RunTask(msgspec.Struct, kw_only=True):
     withheld: list[str] = []
     """The commands that show, on the host, the kept work that has a secret and is therefore never fetched."""
     changed_settings: list[str] = []
-    """Its client's files and folders of settings that changed while it worked, and that its agent could write."""
+    """The settings of its client that changed while it worked. Only a task from an earlier release has any."""
     is_update: bool = False
     """Whether it is an update that release 0.7.0 has stored as a task."""
     taken_over_from: list[str] = []

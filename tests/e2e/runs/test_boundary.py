@@ -215,8 +215,8 @@ def test_a_host_without_landlock_refuses_a_new_run_and_stalls_an_earlier_one(tmp
     [
         ("claude", ".claude/settings.json", "{}", [".claude.json"]),
         ("claude", ".claude/settings.json", '{"env": {"CLAUDE_CODE_USE_BEDROCK": "1"}}', [*SECRETS[1:4:2]]),
-        ("codex", ".codex/config.toml", "", [".codex/auth.json"]),
-        ("codex", ".codex/config.toml", 'model_provider = "amazon-bedrock"', [*SECRETS[1:3]]),
+        ("codex", ".codex/config.toml", "", []),
+        ("codex", ".codex/config.toml", 'model_provider = "amazon-bedrock"', [SECRETS[1]]),
         ("opencode", ".config/opencode/opencode.json", json.dumps({"model": "amazon-bedrock/x"}), [SECRETS[1]]),
         ("opencode", ".config/opencode/opencode.json", '{"provider": {"amazon-bedrock": {}}}', [SECRETS[1]]),
         ("opencode", ".config/opencode/opencode.json", "{}", []),

@@ -154,7 +154,6 @@ NO_NAMESPACES = """unshare --map-current-user --keep-caps sh -c 'echo 0 > /proc/
 exec setpriv --bounding-set=-all --inh-caps=-all --ambient-caps=-all "$@"' -"""
 
 
-@pytest.mark.release_variants
 @pytest.mark.parametrize("has_namespaces", [True, False])
 def test_an_ordinary_user_has_a_closed_home_and_if_possible_an_own_tmp(has_namespaces):
     with network("desk") as net:

@@ -112,10 +112,13 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
     "--model", "models", metavar="PROFILE=NAME", multiple=True, callback=_models, help="A client's model. Repeatable."
 )
 @click.option(
-    "--read", metavar="PATH", multiple=True, help="Let agents and commands read a hidden PATH on the host. Repeatable."
+    "--read", metavar="PATH", multiple=True, help="Let agents and commands read a closed PATH on the host. Repeatable."
 )
 @click.option(
-    "--write", metavar="PATH", multiple=True, help="Let agents and commands write to PATH on the host. Repeatable."
+    "--write",
+    metavar="PATH",
+    multiple=True,
+    help="Let agents and commands write to PATH on the host, or use that socket. Repeatable.",
 )
 @click.option(
     "--allow",
@@ -236,7 +239,7 @@ def run(
     one off.
 
     Claude Code, Codex, opencode, set-up and checks may run anything. They can write only to their checkout, temporary
-    folders and package caches, and cannot read credentials such as ~/.ssh. The network stays open.
+    folders and package caches, and your home folder is closed to them, apart from toolchains. The network stays open.
     """
     if name and name != run_name(name):
         raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")

@@ -4,7 +4,7 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from fleettrio.boundary.kernel import NEWEST_ABI, host_abi, require_boundary
+from fleettrio.boundary.kernel import NEWEST_ABI, host_abi, require_boundary, unenforced
 from fleettrio.boundary.rules import HOME, boundary_of
 from fleettrio.config.paths import Paths
 from fleettrio.errors import USAGE, ConfigError
@@ -55,7 +55,8 @@ def describe_boundary(started: StartedRun, store: RunStore, paths: Paths) -> Non
         return
     try:
         boundary = boundary_of(store.folder / "checkouts/all", paths, os.environ, permit_of(run, run.check_profile))
-    except ConfigError:  # the runner reports that, and runs nothing
+    except ConfigError:  # the runner reports that
+        started.left_open = ["home", *unenforced(min(run.landlock_abi, host_abi()))]
         return
     started.left_open = boundary.left_open()
     started.exposed = "" if boundary.hides(paths.state_dir) else str(paths.state_dir)

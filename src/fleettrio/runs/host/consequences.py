@@ -50,7 +50,7 @@ def _conclude(store: RunStore, task: Task) -> None:
     elif task.settles:
         _end_settlement(store, task)
     else:
-        end_verifying(store, task)
+        end_verifying(task)
 
 
 def _is_stale(run: Run, graph: Graph, node: Node) -> bool:
@@ -88,7 +88,6 @@ def _end_settlement(store: RunStore, job: Task) -> None:
         task.denied += job.denied
         task.questions += job.questions
         task.messages += job.messages
-        task.changed_settings = sorted({*task.changed_settings, *job.changed_settings})
         task.usage = job.usage.plus(task.usage) if job.usage else task.usage
 
     job.settles = []

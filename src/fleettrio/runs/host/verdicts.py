@@ -8,7 +8,7 @@ from fleettrio.runs.model.verification_prompts import describe_gaps
 from fleettrio.schema.runs import Addition, Verification
 
 
-def end_verifying(store: RunStore, verification: Task) -> None:
+def end_verifying(verification: Task) -> None:
     """Conclude the verifier's part, whose last attempt has ended."""
     verification.is_verifying = False
     if verification.state != "verified":
@@ -20,10 +20,6 @@ def end_verifying(store: RunStore, verification: Task) -> None:
     verification.repairs = sorted({claim.n for claim in gaps_of(verification, verification.verifies)})
     verification.text = ""
     verification.left = ""
-
-    for n in verification.verifies if verification.changed_settings else ():
-        with store.editing(n) as task:
-            task.changed_settings = sorted({*task.changed_settings, *verification.changed_settings})
 
 
 def renew(store: RunStore) -> bool:

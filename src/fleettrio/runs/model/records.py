@@ -213,8 +213,6 @@ class Attempt(AttemptView, kw_only=True):
     """The answer before a reminder, which stands unless the model then changes something."""
     processes: list[str] | None = None
     """Those of its agent before the first prompt."""
-    settings: dict[str, str] = msgspec.field(default_factory=dict)
-    """The digests of its client's settings at that time, by file."""
     has_agent: bool = True
     """False once the agent has been ended, so that nobody can repair a failure."""
     free_bytes: int = 0
