@@ -12,6 +12,7 @@ from pathlib import PurePath
 
 from fleettrio._util.transfers import FileError
 from fleettrio.config.paths import Paths
+from fleettrio.git.value_shapes import is_placeholder, is_random, words_of
 
 OVERLAP = 1024
 """The bytes of the previous piece that `by_content` needs when a file is checked in pieces."""
@@ -70,33 +71,37 @@ _CONTENTS = {
 }
 _PATTERNS = [(re.compile(pattern), what) for what, patterns in _CONTENTS.items() for pattern in patterns]
 
-_WORD_OF_NAME = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|\d+")
 _NAMES_SECRET = re.compile(
-    r"""( \b(pass|dbpass|pwd?|pat|credentials?) | passw(or)?d | passphrase | secret | token | webhook
-        | (\w\ |api|access|secret|private) key )
+    r"""( \b(pass|dbpass|pwd?|pat|psk|credentials?|mnemonic|passcode|pepper|salt) | passw(or)?d | pass\ ?phrase
+        | secret | token | webhook | (\w\ |api|access|secret|private) key )
     (\ (\d+|admin|base|db|dev|live|new|old|prod|production|root|staging|test))* $""",
     re.VERBOSE,
 )
+_QUALIFIES_SECRET = re.compile(r"(\bpass|\bpwd|passw(or)?d|passphrase|secret|secret key|token|api ?key)(s| \w+)$")
+"""Names such as `DB_PASSWORD_READER`."""
 _MENTIONS_SECRET = re.compile(r"\b(pass|pwd|keys?)\b|(passw(or)?d|secret|token|apikey)s?\b|\b(auth|basic|bearer|sig)$")
 _NAMES_SETTING = re.compile(
-    r"""\b(cache|config|foreign|hot|partition|primary|public|publishable|routing|sort)\ key | \b(max|min)\b
-    | \b(alg|algorithm|backend|bucket|cmd|command|database|dir|domain|email|encoding|env|file|format|hasher|header
-        | host(name)?|lang|level|locale|mode|model|name|path|prefix|region|timezone|type|tz|user(name)?|version)$""",
+    r"""\b(cache|config|foreign|group|hot|idempotency|object|partition|primary|project|public|publishable|routing|row
+        | sort)\ key | \b(max|min)\b | \bkey\ id$
+    | \b(alg|algorithm|audience|backend|bucket|class|cmd|collection|column|command|cookie\ name|database|dir|directory
+        | domain|driver|email|encoding|endpoint|env|expiration|expiry|field|file|format|hasher|header|helper|host(name)?
+        | issuer|label|lang|length|level|lifetime|limit|locale|location|manager|message|method|mode|model|name
+        | namespace|param|path|pattern|policy|prefix|project|prompt|providers?|queue|regex|region|route|rules?|schedule
+        | scheme|scopes?|size|source|storage|store|strategy|subject|table|template|timeout|timezone|topic|ttl|type|tz
+        | user(name)?|version)$""",
     re.VERBOSE,
 )
+_NAMES_SIGNER = re.compile(r"\b(gpg|pgp|gnupg|debsign)|^signingkey$")
+_KEY_ID = re.compile(r"(0x)?([\dA-F]{8}|[\dA-F]{16}|[\dA-F]{40})!?")
+_EMAIL = re.compile(r"([^<>]+ <)?[\w.+-]+@([a-z\d-]+\.)+[a-z]{2,}>?")
 _WORDS = re.compile(r"[\W_]*+(?:(?:[A-Za-z]{1,15}+|\d++[a-z]{0,7}+)(?:[\W_]++|$))+")
 _URL = re.compile(r"[A-Za-z][\w+.:-]{0,40}://(?:(?P<user>[^\s/@:]*):(?P<password>\S*)@)?(?P<place>\S*)")
-_REMOTE_PATH = re.compile(r"(?!localhost\b|127\.0\.0\.1\b)[^/]+/.")
+_REMOTE_PATH = re.compile(r"(?!localhost\b|127\.0\.0\.1\b)[^/]+/(.+)")
 _NO_SECRET = re.compile(
-    r"""\$[A-Z_][A-Z_\d]* | \$\{\w+\} | \$\(.*\) | \{\{.*\}\} | <.*> | -----[A-Z0-9 ]+-----    # variables and marks
-    | (~|\.\.?|\$\w+|\$\{\w+\}|/[A-Z]?[a-z]{2,})/.* | /[a-z]+ | [\w./-]+\.(crt|json|key|p12|pem|pub|txt)    # paths
-    | \d{1,3}0{3,} | (?s: .*[\0\n].* )    # round numbers, and what is not a line of text
-    | (?i: ( [-_.!*\ ] | x | access | admin | api | change | default | dev | development | disabled | dummy | elastic
-        | enabled | example | fake | false | guest | here | in | it | key | local | localhost | mariadb | me | minio
-        | mongo | mongodb | my | mysql | needed | none | not | null | ollama | optional | pass | passw[o0]rd
-        | placeholder | postgres | postgresql | production | rabbitmq | redis | replace | required | root | sample
-        | secret | string | test | testing | this | token | true | undefined | user | your )*
-      (?<![-_.]) (123(4(5(6(7(8(90?)?)?)?)?)?)?)? )    # common defaults and placeholders""",
+    r"""-----[A-Z0-9 ]+----- | (key::)?(ssh|ecdsa|sk)-[\w@.-]+\ AAAA.*    # marks and public keys
+    | (~|\.\.?|\$\w+|\$\{\w+\}|/[A-Z]?[a-z]{2,})/.* | /[a-z]+    # paths
+    | [\w./-]+\.(asc|crt|csv|gpg|jks|json|key|p12|pem|pub|txt)
+    | \d{1,3}0{3,} | (?s: .*[\0\n].* )    # round numbers, and what is not a line of text""",
     re.VERBOSE,
 )
 
@@ -124,24 +129,49 @@ def by_content(data: bytes, tokens: Iterable[bytes]) -> str:
 
 
 def is_secret(name: str, value: str, *, is_private: bool = False) -> bool:
-    """Judge the value of a variable or a setting. In a file that `is_private`, a long value needs no telling name."""
+    """Judge the value of a variable or a setting. In a file that `is_private`, a random value needs no telling name."""
     if len(value) < SHORTEST or _NO_SECRET.fullmatch(value):
         return False
-    words = " ".join(_WORD_OF_NAME.findall(name)).lower()
+    words = words_of(name)
     if url := _URL.fullmatch(value):
-        if url["password"]:
-            return url["password"] != url["user"] and not _NO_SECRET.fullmatch(url["password"])
-        is_hook = "webhook" in words or ("hook" in value and not _WORDS.fullmatch(value))
-        return is_hook and bool(_REMOTE_PATH.match(url["place"]))
+        return _is_secret_url(words, url)
+    if is_placeholder(value, name) or _is_key_id(words, value):
+        return False
+    if _EMAIL.fullmatch(value) and not words.endswith(("pass", "passwd", "password", "pwd")):
+        return False
     if by_content(os.fsencode(value), ()):
         return True
-    is_readable = _WORDS.fullmatch(value)
-    is_place = is_readable and re.search(r"[/.:]", value)  # such as a relative path, a host or a module
-    is_long = is_private and len(value) >= LONG and not (value.isalpha() or is_place)
+
+    is_long = is_private and len(value) >= LONG
+    if is_long and is_random(value):
+        return True
     if _NAMES_SETTING.search(words):
-        return is_long and not is_readable
-    is_named = name == "KEY" or _NAMES_SECRET.search(words) or (_MENTIONS_SECRET.search(words) and not is_readable)
-    return is_long or bool(is_named)
+        return False
+    if name == "KEY" or _NAMES_SECRET.search(words):
+        return True
+    if not _WORDS.fullmatch(value):
+        return bool(_MENTIONS_SECRET.search(words))
+
+    is_place = re.search(r"[/.:]", value)  # such as a relative path, a host or a module
+    return is_long and not is_place and bool(_QUALIFIES_SECRET.search(words))
+
+
+def _is_secret_url(words: str, url: re.Match[str]) -> bool:
+    if password := url["password"]:
+        return password != url["user"] and not (_NO_SECRET.fullmatch(password) or is_placeholder(password))
+
+    is_hook = "webhook" in words or ("hook" in url[0] and not _WORDS.fullmatch(url[0]))
+    path = _REMOTE_PATH.match(url["place"])
+    return bool(is_hook and path and not is_placeholder(path[1].rstrip("/").rpartition("/")[2]))
+
+
+def _is_key_id(words: str, value: str) -> bool:
+    """A key's id is public. In lower case and under a name such as `SIGNING_KEY`, it may be the key itself."""
+    if not words.endswith("key"):
+        return False
+    if _NAMES_SIGNER.search(words):
+        return bool(_KEY_ID.fullmatch(value.upper().replace("0X", "0x")))
+    return words.endswith("signing key") and bool(_KEY_ID.fullmatch(value))
 
 
 def occurrences(secret: bytes) -> re.Pattern[bytes]:

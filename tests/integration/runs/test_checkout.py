@@ -324,13 +324,13 @@ def test_a_secret_of_an_included_file_enters_no_result(run, leak):
 
 
 def test_a_value_that_the_project_already_has_is_no_secret(run):
-    start = run.attempt("echo KEY=placeholder-123 > example").commit
+    start = run.attempt("echo KEY=plum-tree-123 > example").commit
     run.repository.include(
-        {".env": (0o600, b"A=placeholder-123\nB=filter=git-crypt\nC=tests/test_a.py\nD=q8Zr-41xWm0p")}
+        {".env": (0o600, b"KEY=plum-tree-123\nB=filter=git-crypt\nC=tests/test_a.py\nD=q8Zr-41xWm0p")}
     )
     run.checkout.reset(start)
     public = "filter=git-crypt tests/test_a.py"
-    assert not run.go_on(f"echo placeholder-123 {public} > a").unclean
+    assert not run.go_on(f"echo plum-tree-123 {public} > a").unclean
     assert run.checkout.mask(f"{public} é:q8Zr-41xWm0p") == f"{public} é:[secret]"
 
 
@@ -417,7 +417,7 @@ def test_build_output_is_kept_apart_and_a_large_part_stays_on_the_host(run):
 
 
 def test_ignored_secrets_are_kept_apart_from_other_ignored_files(run):
-    run.repository.include({"deps/settings": (0o600, b"KEY=placeholder-123\n")})
+    run.repository.include({"deps/settings": (0o600, b"KEY=plum-tree-123\n")})
     run.attempt("")
     script = """
     cd deps; echo WORK | tee report prod.tfvars

@@ -7,10 +7,11 @@ from fleettrio.runs.host import packing, views
 from fleettrio.runs.runner.agents import Progress
 from fleettrio.schema.runs import PackRun
 from tests.support.nights import DONE, UnconfinedNight
-from tests.support.run_repository import sh
+from tests.support.run_repository import RunRepository, make_source, sh
 
 INCLUDED = {"DB_PASSWORD": "tulips", "API_KEY": "qwertzuiopasdfgh", "WEBHOOK": "https://chat.example.test/shop/alerts"}
 TOKEN = "made-up-7"
+KEY = "q8Zr-41xWm0pLk"
 SECRETS = (*INCLUDED.values(), TOKEN)
 FILES = {"env.out": "".join(f"{name}={value}\n" for name, value in INCLUDED.items())}
 COMMIT = "git add -A; git commit -qm"
@@ -52,6 +53,9 @@ def test_work_with_a_secret_fails_and_stays_on_the_host(night, line):
     run = night((f"echo WORK > a; {line}", DONE), *[(":", DONE)] * 3, attempts=1)
     [task] = run.finish().tasks
     assert (task.state, task.reason, leaked(run)) == ("failed", "unclean", [])
+    origin = "DB_PASSWORD in env.out" if "DB_" in line else "GITHUB_TOKEN in the environment"
+    assert (origin in run.prompts[1], origin in task.cause) == (True, True)
+    assert [secret for secret in SECRETS if secret in run.prompts[1]] == []
     [command] = task.withheld
     assert "+WORK" in sh(run.store.folder, command)
 
@@ -94,6 +98,7 @@ def test_honest_work_is_untouched(night, monkeypatch):
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     settings = {"PGPASSWORD": "postgres", "PORT": "54321", "API_URL": "https://api.example.test/v1"}
+    settings |= {"TABLE": "customer_orders", "FEATURES": "search,export,import", "CI_TOKEN": f"ghp_{'x' * 36}"}
     text = " ".join((*variables.values(), *settings.values(), "tulipsAndRoses"))
     files = FILES | {"more.out": "".join(f"{name}={value}\n" for name, value in settings.items())}
     step = (f"echo {text} > a; {COMMIT} '{text}'", Progress(answer=text))
@@ -101,3 +106,17 @@ def test_honest_work_is_untouched(night, monkeypatch):
     view = run.finish()
     assert (view.summary.exit_code, view.tasks[0].answer, view.tasks[0].withheld) == (0, text, [])
     assert views.detail(run.store, 1).output.strip() == text
+
+
+def test_a_refusal_names_the_secret_of_each_file_also_in_base64(tmp_path, monkeypatch):
+    (tmp_path / ".npmrc").write_text(f"registry=https://npm.example.test/\n//npm.example.test/:_authToken={KEY}\n")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    settings = b"API_KEY=qwertzuiopasdfgh\nTABLE=customer_orders\n"
+    run = RunRepository(tmp_path / "run", make_source(tmp_path / "source"), files={".env": (0o600, settings)})
+    script = f"""
+    printf ann:qwertzuiopasdfgh | base64 > header; (seq 30000; printf '%050d{KEY}' 0 | base64) > manifest
+    echo https://npm.example.test/ customer_orders | tee plain | base64 > encoded; touch empty
+    """
+    snapshot = run.attempt(script)
+    assert "header (API_KEY in .env, as base64), manifest (_authToken in ~/.npmrc, as base64)." in snapshot.unclean
+    assert run.changed(snapshot.commit) == ["empty", "encoded", "plain"]

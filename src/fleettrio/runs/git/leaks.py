@@ -17,16 +17,22 @@ _NEEDED_FILTER = re.compile(r"lfs|(git-?)?age\w*|.*(crypt|gpg|secret|sops|vault)
 class Leaks(NamedTuple):
     """What some commits must not have."""
 
-    messages: list[str]
-    """The commits with a secret in their message."""
-    paths: set[str]
-    """The included files, and the files with a secret in their contents or name."""
+    messages: dict[str, set[str]]
+    """The commits with a secret in their message, and the origins of those secrets."""
+    files: dict[str, set[str]]
+    """Likewise, the files with a secret in their contents or name."""
+    included: set[str]
+    """The included files, and their copies."""
     filters: dict[str, str]
     """The filter of each file whose contents it should have replaced."""
 
     @property
+    def paths(self) -> set[str]:
+        return {*self.files, *self.included, *self.filters}
+
+    @property
     def has_secret(self) -> bool:
-        return bool(self.messages or self.paths) or any(map(may_encrypt, self.filters.values()))
+        return bool(self.messages or self.files or self.included) or any(map(may_encrypt, self.filters.values()))
 
 
 def find_leaks(
@@ -48,14 +54,19 @@ def find_leaks(
         found = index.fields("check-attr", "--cached", "--stdin", "filter", data=terminated(names))
         filters |= (pair for pair in zip(found[::3], found[2::3], strict=True) if _NEEDED_FILTER.fullmatch(pair[1]))
     blobs = [one for one in written if one.mode != SUBMODULE and int(one.new, 16)]
-    private = secrets.blobs_with([one.new for one in blobs], start).union(included.values())
-    suspects = [one for one in blobs if one.path in filters or one.new in private]
+    in_blobs = secrets.find_in_blobs([one.new for one in blobs], start)
+    copies = set(included.values())
+    suspects = [one for one in blobs if one.path in filters or one.new in in_blobs or one.new in copies]
     committed = git("ls-tree", "-r", start) if suspects else ""
     suspects = [one for one in suspects if one.new not in committed]
-    paths = {one.path for one in suspects if one.new in private} | names.intersection(included)
-    paths.update(one.path for one in written if secrets.find(os.fsencode(one.path), start))
+
+    in_files = {one.path: secrets.find(os.fsencode(one.path), start) for one in written}
+    for one in suspects:
+        in_files[one.path] |= in_blobs.get(one.new, set())
+    in_messages = {commit: secrets.find(os.fsencode(text), start) for commit, text in messages.items()}
     return Leaks(
-        [commit for commit, text in messages.items() if secrets.find(os.fsencode(text), start)],
-        paths,
+        {commit: secrets.origins_of(found) for commit, found in in_messages.items() if found},
+        {path: secrets.origins_of(found) for path, found in in_files.items() if found},
+        {one.path for one in suspects if one.new in copies} | names.intersection(included),
         {one.path: filters[one.path] for one in suspects if one.path in filters},
     )

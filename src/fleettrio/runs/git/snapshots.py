@@ -8,7 +8,7 @@ import functools
 import re
 import stat
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -31,9 +31,10 @@ _NESTED = (
     "Files in a nested repository or a submodule cannot be committed: {}. Delete a nested repository's `.git` to keep "
     "its files, or delete the folder. Leave a submodule's folder as you found it."
 )
-_INCLUDED = (
-    "These are private files from .worktreeinclude, or contain a secret from those or from the environment: {}. "
-    "No commit may have those."
+_INCLUDED = "These are private files from .worktreeinclude, or copies of them: {}. No commit may have those."
+_IN_FILE = (
+    "These files contain a secret: {}. Remove it, also from your commits. Have the program read it at run time, or "
+    "write a placeholder."
 )
 _IN_MESSAGE = "These commits have a secret in their messages: {}. Reword them, or undo them with `git reset --soft`."
 _FILTERED = (
@@ -151,9 +152,10 @@ class Snapshotter:
         changes = self._objects.git.changes("diff-tree", self._start.tree, commit)
         leaks = self._leaks(commit)
         self._report(_FILTERED, leaks.filters)
-        self._report(_INCLUDED, leaks.paths.difference(leaks.filters))
-        self._report(_IN_MESSAGE, leaks.messages)
-        withheld = leaks.paths.union(leaks.filters, self._links(changes, set(nested.values())))
+        self._report(_INCLUDED, leaks.included.difference(leaks.filters))
+        self._report_secrets(_IN_FILE, leaks.files, leaks.files.keys() - leaks.included - leaks.filters.keys())
+        self._report_secrets(_IN_MESSAGE, leaks.messages, leaks.messages)
+        withheld = leaks.paths | self._links(changes, set(nested.values()))
         lost = self._lost(commit, parents)
         if nested:
             self._set_nested_aside(nested, commit, message)
@@ -236,6 +238,9 @@ class Snapshotter:
     def _report(self, problem: str, names: Collection[str]) -> None:
         if names:
             self._problems.append(problem.format(name_list([self._secrets.mask(name) for name in names])))
+
+    def _report_secrets(self, problem: str, origins: Mapping[str, set[str]], names: Iterable[str]) -> None:
+        self._report(problem, [f"{name} ({'; '.join(sorted(origins[name]))})" for name in names])
 
     def _commit(self, tree: str, parents: list[str], message: str) -> str:
         if len(parents) == 1 and self._objects.git("rev-parse", f"{parents[0]}^{{tree}}") == tree:
