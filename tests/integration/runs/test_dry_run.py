@@ -42,3 +42,15 @@ def test_a_cut_document_must_be_committed_as_it_is(tmp_path, monkeypatch):
     assert re.search(r"(?s)in \.\./login\.md.*1 task, the whole document, because it has no list", dry_run())
     file.write_text(file.read_text() + "More prose.\n")
     assert "has uncommitted changes" in dry_run()
+
+
+def test_the_included_files_and_the_lines_that_select_nothing_are_shown(tmp_path, monkeypatch):
+    repo = new_project(tmp_path)
+    for name, text in {".gitignore": ".env\n", ".env": "A=1", ".worktreeinclude": "./.env\n.env, other\n"}.items():
+        (repo.folder / "src" / name).write_text(text)
+    monkeypatch.chdir(repo.folder / "src")
+    done = CliRunner().invoke(cli, ["run", "-", "--dry-run", "--json"], input="Add a page.", catch_exceptions=False)
+    notes = " ".join(done.stderr.split())
+    assert "gets these ignored files: src/.env" in notes
+    assert "select no ignored file: `.env, other` (src/.worktreeinclude:2);" in notes
+    assert len(json.loads(done.stdout)["tasks"]) == 1

@@ -53,7 +53,29 @@ def test_only_named_files_of_the_worktree_are_included(source):
     sh(source, r"printf '*.pem\nlocal\n' >> .gitignore; echo '*' > .venv/.gitignore")
     sh(source, "echo '*.mine' > ~/.config/git/ignore; ln -s ../outside linked; ln -s ../outside/key out.pem")
     with opened(source) as repo:
-        assert select(repo, "src") == (sorted([*wanted, "deps/named/a.json"]), {"linked", "out.pem"})
+        assert select(repo, "src") == (sorted([*wanted, "deps/named/a.json"]), {"linked", "out.pem"}, [])
+
+
+TYPED = """# local settings
+./.env
+  config\\app.local\t
+*.local
+.env, other
+missing.local
+a
+!.\\no.local
+odd\\\x20
+"""
+
+
+@pytest.mark.parametrize(("encoding", "end"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")])
+def test_a_line_as_people_write_it_includes_its_file_or_is_reported(source, encoding, end):
+    sh(source, "mkdir config; touch .env src/.env config/app.local no.local 'odd ' other")
+    sh(source, r"printf '*.local\nodd?\nother\n' >> .gitignore")
+    (source / ".worktreeinclude").write_text(TYPED, encoding, newline=end)
+    with opened(source) as repo:
+        files, _, idle = select(repo, "")
+    assert (files, [line.number for line in idle]) == ([".env", "config/app.local", "odd "], [5, 6, 7])
 
 
 def test_commits_follow_the_callers_rules_in_their_order(source):

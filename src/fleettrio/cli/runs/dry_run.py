@@ -6,11 +6,13 @@ from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.output import note, warn
 from fleettrio.cli.runs.reading import print_tasks
 from fleettrio.git.projects.packs import opened
+from fleettrio.git.projects.sending import folder_in
 from fleettrio.git.safety import find_worktree_root
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.host.continuing import remaining
 from fleettrio.runs.laptop.continuing import continuation, refresh
 from fleettrio.runs.laptop.finding import known_runs
+from fleettrio.runs.laptop.project import notes_on_included
 from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.run_plan import RunPlan, inherit
 from fleettrio.runs.model.records import RunError
@@ -24,6 +26,8 @@ def print_dry_run(plan: RunPlan, *, as_json: bool) -> None:
     if find_worktree_root(str(plan.directory)):
         with opened(plan.directory) as repo:
             tasks = _what_would_run(repo, plan) if known_runs(repo) or recorded_results(repo) else tasks
+            for line in notes_on_included(repo, folder_in(repo, repo.head, plan.directory) if repo.head else ""):
+                note(line)
     print_tasks(plan.tasks._replace(tasks=tasks), as_json=as_json)
 
 

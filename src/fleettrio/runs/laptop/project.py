@@ -70,10 +70,7 @@ def notes(repo: ScratchRepository, request: RunRequest, file: Path | None, *, ha
         yield "warning: the plan is outside the repository; agents get its tasks, but no design or other file beside it"
     if request.folder:
         yield f"the project is all of {repo.tree}; agents, set-up and checks start in {request.folder}"
-    if request.files:
-        yield f"each checkout gets these ignored files: {name_list(request.files)}"
-    if symlinks := select(repo, request.folder).symlinks:
-        yield f"warning: {INCLUDE} does not follow symlinks, so these stay behind: {name_list(symlinks)}"
+    yield from notes_on_included(repo, request.folder)
     if repo.query("config", "--bool", "commit.gpgsign", empty_on=(1,)) == "true":
         yield "you sign your commits, but those of the run are unsigned"
     everything = repo.diff("diff-tree", "-r", repo.git("mktree"), repo.head)
@@ -83,3 +80,15 @@ def notes(repo: ScratchRepository, request: RunRequest, file: Path | None, *, ha
     yield from (f"warning: the base {phrase}" for phrase in describe(omitted))
     if resolve(repo, "refs/heads/run"):
         yield "warning: you have a branch named run, so the run's branches get hyphens in place of slashes"
+
+
+def notes_on_included(repo: ScratchRepository, folder: str) -> Iterator[str]:
+    """Say which ignored files a run gets that is started in `folder`, and which lines of the lists select none."""
+    files, symlinks, idle = select(repo, folder)
+    if files:
+        yield f"each checkout gets these ignored files: {name_list(files)}"
+    if symlinks:
+        yield f"warning: {INCLUDE} does not follow symlinks, so these stay behind: {name_list(symlinks)}"
+    if idle:
+        lines = name_list([f"`{line.text}` ({line.folder / INCLUDE}:{line.number})" for line in idle])
+        yield f"warning: these lines select no ignored file: {lines}; write one pattern on each line, as in .gitignore"
