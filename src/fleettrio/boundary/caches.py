@@ -15,6 +15,7 @@ _CACHES = {
     "uv": "$UV_TOOL_DIR/.lock $UV_TOOL_DIR/.gitignore",
     "pipx": "$XDG_STATE_HOME/pipx/log/ $PIPX_HOME/logs/ $PIPX_HOME/.cache/",
     "hatch": "$XDG_DATA_HOME/hatch/env/",
+    "conda": "$HOME/.conda/envs/.conda_envs_dir_test",  # it tries this file before it reads its variables
     "pipenv": "$XDG_DATA_HOME/virtualenvs/",
     "node": """$HOME/.npm/ $XDG_STATE_HOME/pnpm/
         $PNPM_HOME/store/ $PNPM_HOME/.tools/ $PNPM_HOME/package-manager-store/ $PNPM_HOME/package-manager-envs/

@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 
 from fleettrio.boundary.places import located, moved_and_usual
-from fleettrio.boundary.survey import Survey, entries
+from fleettrio.boundary.survey import Survey
 
 _SYSTEM = "/etc/gitconfig"
 _SETTINGS = "$HOME/.gitconfig $XDG_CONFIG_HOME/git/config $GIT_CONFIG_GLOBAL $GIT_CONFIG_SYSTEM"
@@ -67,7 +67,7 @@ class GitSettings:
             self._open_hooks(f"{folder}/hooks")
 
     def _open_hooks(self, folder: str) -> None:
-        for entry in entries(self._survey.open(folder)):
+        for entry in self._survey.entries(self._survey.open(folder)):
             self._survey.open_file(entry.path)  # it may be a symlink
 
     def signing(self) -> list[str]:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable
 
 from fleettrio.boundary.places import located, moved_and_usual
-from fleettrio.boundary.survey import Survey, entries
+from fleettrio.boundary.survey import Survey
 
 _MANAGERS = """$XDG_DATA_HOME/uv/python $UV_PYTHON_INSTALL_DIR $UV_TOOL_DIR $PYENV_ROOT $HOME/.pyenv
     $PIPX_HOME/venvs $PIPX_HOME/shared $XDG_DATA_HOME/pipx/venvs $XDG_DATA_HOME/pipx/shared
@@ -46,6 +46,7 @@ _PROJECT_FILES = (
     *("package.json", "pyproject.toml", "Cargo.toml", "go.mod", "Gemfile", "mix.exs", "composer.json"),
 )
 
+_INTERPRETED = (".jar", ".phar", ".js", ".cjs", ".mjs", ".py")
 _SCRIPT_HEAD = 4096
 _NAMED_PATH = re.compile(r"""(?:(~|\$HOME|\$\{HOME\})"?|(?<![\w$}/.)]))(/[\w.@+/-]+)""")
 _BASE_PYTHON = re.compile(r"^home *= *(.+)$", re.MULTILINE)
@@ -57,7 +58,7 @@ def open_managers(survey: Survey) -> None:
     for path in moved_and_usual(_MANAGERS, survey.env):
         survey.open(path)
     for folder in dict.fromkeys(located(_VERSIONS, survey.env)):
-        for entry in entries(survey.resolve(folder)):
+        for entry in survey.entries(folder):
             _open_installation(survey, entry.path)
 
 
@@ -83,27 +84,28 @@ def _open_path_folder(survey: Survey, folder: str) -> None:
     is_in_installation = survey.is_opened(folder)
     if survey.is_closed(folder):
         is_in_installation = _open_surroundings(survey, folder)
-        if os.path.basename(folder) in _PROGRAM_FOLDERS and not _has(folder, (".env", ".envrc")):
+        if os.path.basename(folder) in _PROGRAM_FOLDERS and not survey.has(folder, (".env", ".envrc")):
             survey.open(folder)
     if is_in_installation:
         return
 
     may_have_wrappers = survey.is_opened(folder) or survey.is_closed(folder)
-    for entry in entries(folder):
+    for entry in survey.entries(folder):
         if may_have_wrappers or entry.is_symlink():
             _open_program(survey, entry.path, set())
 
 
 def _open_program(survey: Survey, path: str, seen: set[str]) -> None:
-    """Open an executable file, its installation, and the programs that it names if it is a script."""
+    """Open a program, its installation, and the programs that it names if it is a script."""
     program = survey.resolve(path)
-    if program in seen or not os.access(program, os.X_OK) or not os.path.isfile(program):
+    is_interpreted = program.endswith(_INTERPRETED) and os.path.isfile(program)
+    if program in seen or not (is_interpreted or survey.is_program(program)):
         return
     seen.add(program)
 
     # The interpreter of a virtual environment is a symlink, and finds its packages beside that.
     folder = survey.resolve(os.path.dirname(path))
-    if survey.is_closed(folder) and _has(folder, ("../pyvenv.cfg",)):
+    if survey.is_closed(folder) and survey.has(folder, ("../pyvenv.cfg",)):
         _open_installation(survey, os.path.dirname(folder))
     if survey.is_closed(program):
         _open_surroundings(survey, os.path.dirname(program))
@@ -121,7 +123,7 @@ def _open_surroundings(survey: Survey, folder: str) -> bool:
         return bool(survey.open(project + modules))
     if os.path.basename(folder) in _PROGRAM_FOLDERS:
         return _open_installation(survey, os.path.dirname(folder))
-    if _VERSIONED.search(folder) and not _has(folder, _PROJECT_FILES):
+    if _VERSIONED.search(folder) and not survey.has(folder, _PROJECT_FILES):
         return bool(survey.open(folder))
     _open_installation(survey, folder)
     return False
@@ -135,12 +137,12 @@ def _open_installation(survey: Survey, path: str) -> bool:
     if survey.is_shared(prefix):
         _open_parts(survey, prefix, _SHARED_PARTS)
         return False
-    if _has(prefix, _SIGNS) and not _has(prefix, (".env",)):
+    if survey.has(prefix, _SIGNS) and not survey.has(prefix, (".env",)):
         return bool(survey.open(prefix))
 
-    is_virtual_environment = _has(prefix, ("pyvenv.cfg",))
-    has_helpers = _has(prefix, ("libexec",))  # unlike `lib`, that is rare in a project
-    has_libraries = _has(prefix, ("lib", "lib64", "gems")) and not _has(prefix, _PROJECT_FILES)
+    is_virtual_environment = survey.has(prefix, ("pyvenv.cfg",))
+    has_helpers = survey.has(prefix, ("libexec",))  # unlike `lib`, that is rare in a project
+    has_libraries = survey.has(prefix, ("lib", "lib64", "gems")) and not survey.has(prefix, _PROJECT_FILES)
     if not (is_virtual_environment or has_helpers or has_libraries):
         return False
     was_open = survey.is_opened(f"{prefix}/pyvenv.cfg")
@@ -154,10 +156,6 @@ def _open_installation(survey: Survey, path: str) -> bool:
 def _open_parts(survey: Survey, prefix: str, parts: Iterable[str]) -> None:
     for part in parts:
         survey.open(f"{prefix}/{part}")
-
-
-def _has(folder: str, names: Iterable[str]) -> bool:
-    return any(os.access(f"{folder}/{name}", os.F_OK) for name in names)
 
 
 def _named_paths(text: str) -> list[str]:

@@ -61,7 +61,11 @@ def _conda(cache: str, env: Mapping[str, str]) -> dict[str, str]:
     packages = [f"{cache}/{_OWN}/conda/pkgs", env.get("CONDA_PKGS_DIRS", "")]
     name = "CONDA_ENVS_DIRS" if env.get("CONDA_ENVS_DIRS") else "CONDA_ENVS_PATH"  # conda refuses to have both
     environments = [f"{cache}/{_OWN}/conda/envs", env.get(name, "")]
-    return {"CONDA_PKGS_DIRS": ",".join(filter(None, packages)), name: ":".join(filter(None, environments))}
+    return {
+        "CONDA_PKGS_DIRS": ",".join(filter(None, packages)),
+        name: ":".join(filter(None, environments)),
+        "CONDA_REGISTER_ENVS": "false",
+    }
 
 
 def _contents(folder: str) -> dict[str, str]:

@@ -1,6 +1,7 @@
 """Open the start-up files of shells, and what they source. They are read, never run."""
 
-import glob
+import fnmatch
+import os
 import re
 from collections.abc import Mapping
 
@@ -37,20 +38,15 @@ class ShellFiles:
         self.files: list[str] = []
         self.path: list[str] = []
         for word in _START_UP.split():
-            self._source(word)
+            for path in self._paths(word):
+                self._open(path)
 
-    def _source(self, word: str) -> None:
-        survey = self._survey
-        for pattern in self._expanded(word, self._assigned):
-            for path in sorted(glob.glob(pattern)) if "*" in pattern else [pattern]:
-                file = survey.resolve(path)
-                is_private = any(_PRIVATE.search(each.removeprefix(survey.home)) for each in (path, file))
-                # The long scripts of a version manager are already open, with all that they source.
-                if file and not is_private and survey.is_closed(file) and survey.open_file(file):
-                    self.files.append(file)
-                    self._follow(file)
-
-    def _follow(self, file: str) -> None:
+    def _open(self, path: str) -> None:
+        file = self._survey.resolve(path)
+        # The long scripts of a version manager are already open, with all that they source.
+        if not self._survey.is_closed(file) or not self._survey.open_file(file):
+            return
+        self.files.append(file)
         for name, words in self._survey.parse(file, _statements):
             if not name:
                 self._source(words[0])
@@ -58,6 +54,23 @@ class ShellFiles:
                 self.path += (each for part in _path_parts(words[0]) for each in self._expanded(part, self._assigned))
             else:
                 self._assigned[name] = words
+
+    def _source(self, word: str) -> None:
+        for path in self._paths(word):
+            names = (path.removeprefix(self._survey.home), os.path.basename(self._survey.resolve(path)))
+            if not any(map(_PRIVATE.search, names)):
+                self._open(path)
+
+    def _paths(self, word: str) -> list[str]:
+        return [path for pattern in self._expanded(word, self._assigned) for path in self._matches(pattern)]
+
+    def _matches(self, pattern: str) -> list[str]:
+        folder, _, name = pattern.rpartition("/")
+        if "*" not in name:
+            return [pattern]
+        names = (entry.name for entry in self._survey.entries(folder))
+        visible = [each for each in names if name.startswith(".") or not each.startswith(".")]
+        return [f"{folder}/{each}" for each in sorted(fnmatch.filter(visible, name))]
 
     def _expanded(self, word: str, assigned: Mapping[str, list[str]]) -> list[str]:
         """Return the values that a word can have, or none if it has an unknown variable."""

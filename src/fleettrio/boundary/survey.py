@@ -3,7 +3,7 @@
 import errno
 import functools
 import os
-import stat
+import time
 from collections.abc import Callable, Iterable, Mapping
 
 from fleettrio.boundary.credentials import known_credentials
@@ -12,7 +12,12 @@ from fleettrio.boundary.places import located, moved_and_usual, real
 _SHARED = "$HOME $HOME/.local $XDG_CONFIG_HOME $XDG_DATA_HOME $XDG_STATE_HOME"
 """They hold the files of many programs, so no toolchain is one of them, or contains one."""
 _WRITABLE_FOR_CLIENTS = "$CLAUDE_CONFIG_DIR"
+_BINARY_PROBE = 4096
 _MAX_TEXT = 2**18
+_CLOCK_TICK_NS = 20_000_000
+"""Two changes of a file within this time can leave the same timestamp."""
+
+type _Version = tuple[int, int] | None
 
 
 class Survey:
@@ -23,10 +28,22 @@ class Survey:
         self.opened: dict[str, None] = {}
         self._closed = _prefixes(closed)
         self._writable = _prefixes((*writable, *real(located(_WRITABLE_FOR_CLIENTS, env))))
-        self._credentials = _prefixes(known_credentials(env))
+        self._started_ns = time.time_ns()
+        self._versions: dict[str, _Version] = {}
         self._resolved = {"": "/", "/": "/"}
         self._shared = _prefixes(filter(None, map(self.resolve, moved_and_usual(_SHARED, env))))
         self.home = located("$HOME", env)[0].rstrip("/")
+
+    def is_current(self) -> bool:
+        """Return whether nothing has changed that the search has looked at."""
+        changes = (version[1] for version in self._versions.values() if version)
+        is_settled = max(changes, default=0) < self._started_ns - _CLOCK_TICK_NS
+        return is_settled and all(_version(path) == version for path, version in self._versions.items())
+
+    def _watch(self, path: str) -> None:
+        """Call this before looking at a file or into a folder. What is writable inside opens nothing."""
+        if path not in self._versions and not self.is_writable(path):
+            self._versions[path] = _version(path)
 
     def resolve(self, path: str) -> str:
         """Resolve an absolute path. Return "" if it is missing, or leads through a symlink in a writable folder."""
@@ -45,6 +62,7 @@ class Survey:
         if name == "..":
             return os.path.dirname(parent)
         path = f"{parent.rstrip('/')}/{name}"
+        self._watch(parent)
         try:
             target = os.readlink(path)
         except OSError as error:
@@ -54,16 +72,39 @@ class Survey:
     def open(self, path: str) -> str:
         """Open a file or a folder, unless it is more than a toolchain may need. Return it resolved, or ""."""
         found = self.resolve(path)
-        if not found or self.is_shared(found) or f"{found}/".startswith(self._credentials):
+        if not found or self.is_shared(found):
             return ""
-        if self.is_closed(found):
-            self.opened[found] = None
+        if not self.is_closed(found):
+            return found
+        if f"{found}/".startswith(self._credentials):
+            return ""
+        self.opened[found] = None
         return found
+
+    @functools.cached_property
+    def _credentials(self) -> tuple[str, ...]:
+        return _prefixes(known_credentials(self.env))
 
     def open_file(self, path: str) -> str:
         """Like `open`, but never a folder."""
         found = self.resolve(path)
         return self.open(found) if os.path.isfile(found) else ""
+
+    def entries(self, path: str) -> list[os.DirEntry[str]]:
+        if folder := self.resolve(path):
+            self._watch(folder)
+        return entries(folder)
+
+    def has(self, folder: str, names: Iterable[str]) -> bool:
+        """Return whether a folder has one of these entries."""
+        return any(self.resolve(f"{folder}/{name}") for name in names)
+
+    def is_program(self, path: str) -> bool:
+        """Return whether a resolved path is an executable file."""
+        if not os.path.isfile(path):
+            return False
+        self._watch(path)
+        return os.access(path, os.X_OK)
 
     def is_closed(self, path: str) -> bool:
         """Return whether a resolved path still needs a rule."""
@@ -84,14 +125,10 @@ class Survey:
     def parse[T](self, path: str, parser: Callable[[str], T]) -> T:
         """Parse the text of a file. One that is missing, binary or writable inside counts as empty."""
         found = self.resolve(path)
-        try:
-            status = os.stat(found)
-        except OSError:
+        if self.is_writable(found) or not os.path.isfile(found):
             return parser("")
-        if self.is_writable(found) or not stat.S_ISREG(status.st_mode):
-            return parser("")
-        parsed: T = _parse(found, (status.st_ino, status.st_size, status.st_ctime_ns), parser)  # type: ignore[assignment]
-        return parsed
+        self._watch(found)
+        return parser(_text(found))
 
     def expand_home(self, path: str) -> str:
         return self.home + path[1:] if path.startswith("~/") else path
@@ -106,14 +143,22 @@ def entries(folder: str) -> list[os.DirEntry[str]]:
         return []
 
 
-@functools.lru_cache(maxsize=4096)
-def _parse(path: str, _version: tuple[int, ...], parser: Callable[[str], object]) -> object:
+def _version(path: str) -> _Version:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    return status.st_ino, status.st_ctime_ns
+
+
+def _text(path: str) -> str:
     try:
         with open(path, "rb") as file:
-            data = b"" if b"\0" in file.peek() else file.read(_MAX_TEXT)
+            start = file.read(_BINARY_PROBE)
+            data = b"" if b"\0" in start else start + file.read(_MAX_TEXT)
     except OSError:
-        data = b""
-    return parser(os.fsdecode(data.replace(b"\0", b"")))
+        return ""
+    return os.fsdecode(data.replace(b"\0", b""))
 
 
 def _prefixes(folders: Iterable[str]) -> tuple[str, ...]:

@@ -5,9 +5,10 @@ Tools search a checkout's ancestors, among them the home folder, and many fail o
 
 import os
 import re
+from collections.abc import Mapping
 
 from fleettrio.boundary.places import located, moved_and_usual
-from fleettrio.boundary.survey import Survey, entries
+from fleettrio.boundary.survey import Survey
 
 _IN_HOME = """.editorconfig .gitignore .gitattributes .ignore .rgignore .fdignore .inputrc .terminfo .tmux.conf
     .tool-versions .asdfrc .python-version .python-versions .nvmrc .node-version .ruby-version .java-version .go-version
@@ -74,7 +75,7 @@ def open_credentials(survey: Survey) -> list[str]:
     """Open the files that may hold a credential and that ordinary work needs, and return them."""
     env = survey.env
     paths = moved_and_usual(_WITH_CREDENTIALS, env)
-    paths += (entry.path for folder in located(_FOLDERS_WITH_CREDENTIALS, env) for entry in entries(folder))
+    paths += (entry.path for folder in located(_FOLDERS_WITH_CREDENTIALS, env) for entry in survey.entries(folder))
     paths += (path for path in located(_CARGO_TOKENS, env) if survey.parse(path, _has_private_registry))
     paths += (path for path in located(_POSTGRESQL_PASSWORDS, env) if survey.parse(path, _is_only_for_this_machine))
     files = [file for path in dict.fromkeys(paths) if (file := survey.open_file(path))]
@@ -85,13 +86,13 @@ def open_credentials(survey: Survey) -> list[str]:
     return files
 
 
-def credentials_in_open_folders(survey: Survey) -> list[str]:
-    return [*filter(os.path.isfile, moved_and_usual(_IN_OPEN_FOLDERS, survey.env))]
+def credentials_in_open_folders(env: Mapping[str, str]) -> list[str]:
+    return [*filter(os.path.isfile, dict.fromkeys(moved_and_usual(_IN_OPEN_FOLDERS, env)))]
 
 
 def _open_with_links(survey: Survey, path: str) -> None:
     """A manager of dotfiles may link each file of a folder."""
-    for entry in entries(survey.open(path)):
+    for entry in survey.entries(survey.open(path)):
         if entry.is_symlink():
             survey.open_file(entry.path)
 

@@ -3,10 +3,12 @@
 import os
 import shutil
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
+from fleettrio.boundary import toolchains
 from fleettrio.boundary.caches import tool_variables, writable_caches
 from fleettrio.boundary.places import is_below, real
 from fleettrio.boundary.toolchains import credential_files, readable_toolchains
@@ -123,7 +125,7 @@ def case(name, opened, closed, files=(), **env):
         ),
         case(
             "interpreters and wrapped programs",
-            "venv/lib/a.py python/lib/os.py opt/b/lib/b.jar .local/c/1.2/data",
+            "venv/lib/a.py python/lib/os.py opt/b/lib/b.jar .local/c/1.2/data opt/d.jar",
             "venv/notes work/.env",
             {
                 "bin/a": "#!HOMEDIR/venv/bin/python\n",
@@ -132,6 +134,7 @@ def case(name, opened, closed, files=(), **env):
                 "python/bin/python": "#!",
                 "bin/b": '#!/bin/sh\n. ~/work/.env\nexec "$HOME/opt/b/bin/b" "$@"',
                 "opt/b/bin/b": "#!",
+                "bin/d": "#!/bin/sh\nexec java -jar ~/opt/d.jar",
                 "bin/c": "->~/.local/c/1.2/c",
                 ".local/c/1.2/c": "#!",
             },
@@ -139,11 +142,11 @@ def case(name, opened, closed, files=(), **env):
         case(
             "linked dotfiles",
             ".bashrc .npmrc .editorconfig .config/ruff/ruff.toml",
-            "dotfiles/notes dotfiles/.git/config",
+            "private/notes private/.git/config",
             {
-                **{f"dotfiles/{name}": "" for name in ("bashrc", "npmrc", "editorconfig", "ruff.toml")},
-                **{f".{name}": f"->dotfiles/{name}" for name in ("bashrc", "npmrc", "editorconfig")},
-                ".config/ruff/ruff.toml": "->~/dotfiles/ruff.toml",
+                **{f"private/{name}": "" for name in ("bashrc", "npmrc", "editorconfig", "ruff.toml")},
+                **{f".{name}": f"->private/{name}" for name in ("bashrc", "npmrc", "editorconfig")},
+                ".config/ruff/ruff.toml": "->~/private/ruff.toml",
             },
         ),
         case(
@@ -235,11 +238,27 @@ def test_a_file_with_credentials_is_listed_if_it_is_readable(home, name, text, i
     assert (home.readable([name]), [*home.credentials()]) == (expected, expected)
 
 
-def test_a_changed_file_is_read_again(home):
-    home.add({".bashrc": ". ~/a"})
-    assert home.readable(["a", "bb"]) == ["a"]
-    home.add({".bashrc": ". ~/bb"})
-    assert home.readable(["a", "bb"]) == ["bb"]
+@pytest.mark.parametrize(
+    ("change", "opened"),
+    [
+        ("echo '. ~/b' > .bashrc", ["b"]),
+        ("touch sh/new.sh", ["a", "sh/new.sh"]),
+        ("chmod +x tools/c", ["a", "tools/c"]),
+        ("mkdir opt/conda-meta", ["a", "opt/d"]),
+    ],
+)
+def test_a_search_is_repeated_only_after_a_change(home, monkeypatch, change, opened):
+    files = {".bashrc": ". ~/a", ".profile": "for f in ~/sh/*; do . $f; done", "sh/old.sh": "", "opt/bin/e": ""}
+    names = ["a", "b", "tools/c", "opt/d"]
+    home.add(files | dict.fromkeys(names, ""), PATH="~/tools:~/opt/bin")
+    time.sleep(0.03)  # a search does not trust timestamps of its own moment
+    assert home.readable(names) == ["a"]
+    with monkeypatch.context() as patch:
+        patch.delattr(toolchains, "open_programs")
+        assert home.readable(names) == ["a"]
+
+    subprocess.run(["sh", "-c", change], cwd=home.folder, check=True)
+    assert home.readable([*names, *(set(opened) - set(names))]) == opened
 
 
 def test_caches_are_writable_and_installed_toolchains_and_settings_are_not(home):
