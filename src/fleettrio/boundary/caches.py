@@ -50,6 +50,4 @@ def tool_variables(env: Mapping[str, str]) -> dict[str, str]:
     cache = located("$XDG_CACHE_HOME", env)[0]
     defaults = {"CHROME_CONFIG_HOME": f"{cache}/fleettrio/chrome", "SPAWN_WRAP_SHIM_ROOT": cache}  # Chromium and nyc
     variables = {name: value for name, value in defaults.items() if not env.get(name)}
-    # Before 2.6.16, pyenv takes its read-only shims for locked ones, and waits. With 0, it waits for up to a second.
-    variables["PYENV_REHASH_TIMEOUT"] = "-1"
     return variables | installer_variables(env) | unsigned_variables(env)

@@ -98,8 +98,10 @@ def _open_path_folder(survey: Survey, folder: str) -> None:
 def _open_program(survey: Survey, path: str, seen: set[str]) -> None:
     """Open a program, its installation, and the programs that it names if it is a script."""
     program = survey.resolve(path)
-    is_interpreted = program.endswith(_INTERPRETED) and os.path.isfile(program)
-    if program in seen or not (is_interpreted or survey.is_program(program)):
+    if program in seen or os.path.basename(program).startswith(".env"):  # a careless chmod makes it executable
+        return
+    is_run_by_script = bool(seen) and program.endswith(_INTERPRETED) and os.path.isfile(program)
+    if not (is_run_by_script or survey.is_program(program)):
         return
     seen.add(program)
 

@@ -1,6 +1,7 @@
 """Send the toolchains that a run downloads to a cache. The installed ones are read-only, and linked from there."""
 
 import contextlib
+import functools
 import os
 from collections.abc import Iterator, Mapping
 
@@ -8,12 +9,17 @@ from fleettrio.boundary.places import located
 from fleettrio.boundary.survey import entries
 
 _OWN = "fleettrio/toolchains"
+_SKIP_REHASH = b"""case " $* " in
+    *" install "* | *" uninstall "*) pyenv-rehash() { :; }; export -f pyenv-rehash ;;
+esac
+"""
+"""A hook of pyenv, which otherwise fails a successful `pip install` because it cannot rewrite its shims."""
 
 
 def installer_variables(env: Mapping[str, str]) -> dict[str, str]:
-    """Bring the links up to date, and return the variables that lead uv, rustup, mise and conda to them."""
+    """Bring the links up to date, and return the variables that lead the installers to them."""
     [cache] = located("$XDG_CACHE_HOME", env)
-    return _uv(cache, env) | _rustup(cache, env) | _mise(cache, env) | _conda(cache, env)
+    return _uv(cache, env) | _pyenv(cache, env) | _rustup(cache, env) | _mise(cache, env) | _conda(cache, env)
 
 
 def _uv(cache: str, env: Mapping[str, str]) -> dict[str, str]:
@@ -27,6 +33,20 @@ def _uv(cache: str, env: Mapping[str, str]) -> dict[str, str]:
         if was_uninstalled:
             _unlink(cache, "uv", python.name)
     return {"UV_PYTHON_INSTALL_DIR": own, "UV_PYTHON_BIN_DIR": f"{cache}/{_OWN}/bin"}
+
+
+def _pyenv(cache: str, env: Mapping[str, str]) -> dict[str, str]:
+    if not os.path.isdir(located("$PYENV_ROOT $HOME/.pyenv", env)[0]):
+        return {}
+    with contextlib.suppress(OSError), _entered(cache, "pyenv/exec") as folder:
+        opener = functools.partial(os.open, mode=0o644, dir_fd=folder)
+        with open("skip-rehash.bash", "xb", opener=opener) as hook:
+            hook.write(_SKIP_REHASH)
+    return {
+        "PYENV_HOOK_PATH": ":".join(filter(None, (f"{cache}/{_OWN}/pyenv", env.get("PYENV_HOOK_PATH")))),
+        # Before 2.6.16, it takes read-only shims for locked ones, and waits. With 0, it waits for up to a second.
+        "PYENV_REHASH_TIMEOUT": "-1",
+    }
 
 
 def _rustup(cache: str, env: Mapping[str, str]) -> dict[str, str]:

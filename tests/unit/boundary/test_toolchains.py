@@ -107,12 +107,13 @@ def case(name, opened, closed, files=(), **env):
         case(
             "other projects",
             "work/a/x work/b/bin/y work/c/node_modules/z/z.js work/d/run work/e/.venv/lib/a.py",
-            "work/a/.env work/b/.env work/b/lib/b.rb work/c/.env work/d/.env work/d/data work/e/.env work/f/src/a.py",
+            "work/a/.env work/b/.env work/b/lib/b.rb work/c/.env work/d/.env work/d/a.py work/e/.env work/f/src/a.py",
             {
                 "work/a/x": "#!",
                 "bin/x": "->~/work/a/x",
                 "work/c/node_modules/.bin/z": "->../z/z.js",
                 "work/d/run": "#!",
+                "work/d/.env": "#!",
                 "work/e/.venv/pyvenv.cfg": "",
                 "work/bin/a": "#!",
                 "work/lib/a": "",
@@ -261,6 +262,12 @@ def test_a_search_is_repeated_only_after_a_change(home, monkeypatch, change, ope
     assert home.readable([*names, *(set(opened) - set(names))]) == opened
 
 
+@pytest.mark.parametrize(("text", "is_listed"), [("<!-- <server> -->", False), ("<!-- a --><server><!-- b -->", True)])
+def test_the_examples_in_mavens_installation_are_no_credentials(home, text, is_listed):
+    home.add({"maven/conf/settings.xml": text}, MAVEN_HOME="~/maven")
+    assert bool(home.credentials()) == is_listed
+
+
 def test_caches_are_writable_and_installed_toolchains_and_settings_are_not(home):
     caches = [".gradle/caches/a", ".m2/repository/a", "pnpm/store/a", "go/pkg/mod/a", f"{OWN}/uv/a"]
     kept = [".gradle/gradle.properties", ".gradle/init.d/a", ".rustup/toolchains/a", "pnpm/pnpm", "pythons/a"]
@@ -292,6 +299,14 @@ def test_a_symlink_in_that_cache_changes_nothing_outside(home, link):
     home.add({**dict.fromkeys(installed, ""), "Documents/bin": "->missing", link: "->~/Documents"})
     tool_variables(home.env)
     assert os.listdir(home.folder / "Documents") == ["bin"]
+
+
+def test_pyenv_neither_waits_for_its_shims_nor_fails_an_installation(home):
+    home.add({".pyenv/version": ""})
+    variables = tool_variables(home.env)
+    script = "source $PYENV_HOOK_PATH/exec/*.bash; exec bash -c pyenv-rehash"  # as a shim and pip's wrapper do
+    done = subprocess.run(["bash", "-c", script, "pyenv-exec", "pip", "install", "six"], env=home.env | variables)
+    assert (done.returncode, int(variables["PYENV_REHASH_TIMEOUT"]) < 0) == (0, True)
 
 
 @pytest.mark.parametrize("env", [{}, {"GIT_CONFIG_PARAMETERS": "'a.b=made-up'"}])
