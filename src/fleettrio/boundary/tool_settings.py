@@ -49,14 +49,12 @@ _WITH_CREDENTIALS = """$HOME/.netrc $NETRC $HOME/.curlrc $HOME/.wgetrc
 _FOLDERS_WITH_CREDENTIALS = "$GRADLE_USER_HOME/init.d $XDG_CONFIG_HOME/mise/conf.d"
 _CARGO_TOKENS = "$CARGO_HOME/credentials.toml $CARGO_HOME/credentials"
 _MAVEN_INSTALLATION = "$MAVEN_HOME/conf/settings.xml $M2_HOME/conf/settings.xml"
-_POSTGRESQL_PASSWORDS = "$HOME/.pgpass $PGPASSFILE"
 _IN_OPEN_FOLDERS = """$XDG_CACHE_HOME/huggingface/token $XDG_CACHE_HOME/huggingface/stored_tokens
     $GRADLE_HOME/gradle.properties $CONDA_PREFIX/.condarc $_CONDA_ROOT/.condarc
     $VIRTUAL_ENV/pip.conf $NVM_BIN/../etc/npmrc"""
 """These may hold credentials too, and are readable with the cache or the installation around them."""
 
 _CERTIFICATES = re.compile(r"""(?im)^\s*(?:ca-?file\w*|cainfo|cacert|cert|ssl_verify)\s*[=:]\s*["']?([~/][^"'\n]*)""")
-_THIS_MACHINE = re.compile(r"(?:localhost|127\.0\.0\.1|\\:\\:1|/[^:]*):")
 
 
 def open_settings(survey: Survey) -> None:
@@ -78,7 +76,6 @@ def open_credentials(survey: Survey) -> list[str]:
     paths = moved_and_usual(_WITH_CREDENTIALS, env)
     paths += (entry.path for folder in located(_FOLDERS_WITH_CREDENTIALS, env) for entry in survey.entries(folder))
     paths += (path for path in located(_CARGO_TOKENS, env) if survey.parse(path, _has_private_registry))
-    paths += (path for path in located(_POSTGRESQL_PASSWORDS, env) if survey.parse(path, _is_only_for_this_machine))
     paths += (path for path in located(_MAVEN_INSTALLATION, env) if survey.parse(path, _has_own_servers))
     files = [file for path in dict.fromkeys(paths) if (file := survey.open_file(path))]
 
@@ -107,8 +104,3 @@ def _has_private_registry(cargo_tokens: str) -> bool:
 def _has_own_servers(maven_settings: str) -> bool:
     """As it is shipped, this file has only examples of passwords, in comments."""
     return re.search(r"<(?:server|proxy)>", re.sub(r"(?s)<!--.*?-->", "", maven_settings)) is not None
-
-
-def _is_only_for_this_machine(passwords: str) -> bool:
-    lines = [line for line in map(str.strip, passwords.splitlines()) if line and not line.startswith("#")]
-    return bool(lines) and all(map(_THIS_MACHINE.match, lines))

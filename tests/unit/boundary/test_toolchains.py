@@ -228,9 +228,7 @@ def test_a_toolchain_is_open_and_its_neighbours_are_closed(home, opened, closed,
         (".env", "", False),
         (".cargo/credentials.toml", "[registries.shop]", True),
         (".cargo/credentials.toml", "[registry]", False),
-        (".pgpass", "# mine\nlocalhost:5432:*:me:a\n/tmp:*:*:me:b\n", True),
-        (".pgpass", "localhost:5432:*:me:a\ndb.example.test:5432:*:me:b", False),
-        (".pgpass", "*:*:*:me:a", False),
+        (".pgpass", "localhost:5432:*:me:a", False),  # that may be a tunnel to production
     ],
 )
 def test_a_file_with_credentials_is_listed_if_it_is_readable(home, name, text, is_open):

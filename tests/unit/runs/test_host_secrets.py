@@ -45,6 +45,9 @@ FILES = {
         <server><id>releases-2</id><username>{B}</username><password>{A}</password></server>
         <privateKey>${{user.home}}/.ssh/id_rsa</privateKey>
         <passphrase>${{env.GPG_PASSPHRASE}}</passphrase>
+        <!-- <server>
+          <password>repopwd</password>
+        </server> -->
         <gpg.keyname>{KEY_ID}</gpg.keyname>""",
         {A},
     ),

@@ -55,6 +55,7 @@ _MAX_NAME = 100
 _PGPASS = re.compile(r"[^\s:=]+:(?:\d+|\*):(?P<database>[^\s:]+):(?P<user>[^\s:]+):(?P<password>.+)")
 _NETRC_LOGIN = re.compile(r"(?:machine\s+\S+\s+)?login\s+(\S+)")
 _NAMES_ACCOUNT = re.compile(r"(?!.*(?:pass|pwd|secret|token|key)).*\b(?:user|username|login|database|db|db name)")
+_XML_COMMENT = re.compile(r"<!--.*?(?:-->|\Z)", re.DOTALL)
 _ALIASES = re.compile(r"(?m)^[ \t]*alias[ \t][^=\n]*=|^\[alias\]\s*\n(?:(?![ \t]*\[).*\n?)*")
 _COMMAND = re.compile(r"\$[({]|^\$'|^\$[A-Za-z_]+$|`.*`|^!.* | --?[a-z]| [|&]")
 """Shell code, which computes a secret and is none."""
@@ -97,6 +98,8 @@ def secret_values(data: bytes, file: str) -> Origins:
 def values_of_settings(data: bytes, file: str) -> Origins:
     """Return the secrets of a tool's settings or a shell's start-up file, in which a random value proves nothing."""
     text = _decoded(data)
+    if file.endswith(".xml"):  # Maven ships its settings with examples of passwords
+        text = _XML_COMMENT.sub("", text)
     named = (value for value in _in_file(_ALIASES.sub("alias=", text), file) if not _COMMAND.search(value.text))
     possible_tokens = (_Value("", word) for word in _LONG_WORD.findall(text))  # a netrc's login may be one
     return _secrets((*named, *possible_tokens), file, is_private=False)
