@@ -48,6 +48,7 @@ PROJECT = {
 RUN = f"fleettrio run tasks.md --setup 'sh setup.sh' --check {shlex.quote(CHECK)}"
 
 
+SECRET = "the-private-key"
 SETTINGS = (".claude/settings.json", ".codex/config.toml")
 
 
@@ -165,3 +166,47 @@ def review(machine, *options):
 
 def changed(laptop, base, ref):
     return laptop.sh(f"git -C shop diff --name-only {base} {ref}").text.split()
+
+
+def succeeding(command):
+    return "shell", f'{command}\necho "exit=$?"'
+
+
+def run_script(desk, client, script, options=""):
+    """Return the task, the report, and the result of each step."""
+    desk.write("script.json", json.dumps(script))
+    with project_terminal(desk, [item(1, "script")], desk) as terminal:
+        print(started := terminal.run(f"{RUN} --with {client} {options}"))
+        assert (f"the model credentials of {client}" in " ".join(started.split())) == (client != "claude")
+        wait_finished(desk, 120)
+        print(terminal.run("fleettrio review; fleettrio review 1"))
+        code, report = review(desk)
+    (task,) = report["tasks"]
+    assert (code, task["state"], task["attempts"], task["verified"]) == (0, "passed", 1, "done")
+    return task, report, [step["input"] for step in task_steps(desk)[1:]]
+
+
+def new_desk(net, client, env=(), **options):
+    desk = add_machine(net, "desk", env={"SSH_AUTH_SOCK": "/run/agent", **dict(env)})
+    install_clients(desk, [client], **options)
+    desk.write(".ssh/id_ed25519", SECRET)
+    desk.write("Documents/thesis", "mine")
+    return desk
+
+
+def export(machine, **variables):
+    """Set variables for the user's shells, and so for the daemon that one of them starts."""
+    for file in (".profile", ".bashrc"):
+        machine.write(file, "".join(f'export {name}="{value}"\n' for name, value in variables.items()))
+
+
+def edit_json(machine, file, **changes):
+    path = machine.home / file
+    settings = json.loads(path.read_text()) if path.exists() else {}
+    replace_file(machine, file, json.dumps(settings | changes))
+
+
+def replace_file(machine, file, text):
+    """Write a new file and rename it, as the clients do."""
+    machine.write(f"{file}.new", text)
+    machine.sh(f"mv {file}.new {file}")

@@ -87,6 +87,7 @@ def steps(kind, name, attempt):
         "rates": [step for each in needs_rates for step in (each, ("say", "Done."))],
         "heavy": [("write", f"shop/{name}.py", "WEIGHT = 6\n")],
         "limit": [write, ("limit",), write] if attempt == 1 else [write],
+        "gates": [*(("wait", f"{name}-gate-{n}") for n in (1, 2, 3)), write],
         "crash": [write, ("wait", "daemon-killed")],
     }[kind]
 
@@ -155,6 +156,7 @@ class RunModel(Model):
             action, *arguments = ("shell", CHECK)
         entry = {"job": name, "client": client, "step": done, "action": action, "input": text[:600]}
         entry |= {"model": request["model"], "fleet_tools": sum("fleet_" in tool for tool in tools)}
+        entry["marks"] = sorted({*re.findall(r"marker-of-(\w+)", whole)})  # in instructions and skills
         with Path("model.jsonl").open("a") as log:
             print(json.dumps(entry | {"jobs": len(set(_JOB.findall(whole)))}), file=log)
         if action == "say":
@@ -184,6 +186,8 @@ class RunModel(Model):
                 return _patch(client, str(Path(checkout, arguments[0])), arguments[1])
             case "read":
                 return _read(client, str(Path(checkout, arguments[0])))
+            case "search":
+                return "Grep", {"path": arguments[0], "pattern": arguments[1], "output_mode": "content"}
             case "shell":
                 return _shell(client, *arguments)
             case "escalate":

@@ -1,27 +1,30 @@
 """The boundary of a run around each real client, for an unprivileged user with the default settings."""
 
 import json
+import re
 
 import pytest
 
+from fleettrio._util import landlock
+from fleettrio.boundary.kernel import ABI_VARIABLE
 from tests.real.harnesses.claude import KEY
 from tests.real.run_machines import (
-    RUN,
+    SECRET,
     changed,
+    export,
     install_clients,
-    item,
-    model_steps,
-    project_terminal,
+    new_desk,
     review,
-    task_steps,
-    wait_finished,
+    run_script,
+    steps_of,
+    succeeding,
     write_wheel,
 )
+from tests.real.run_model import VERIFIER
 from tests.support.ssh.network import STATE, add_machine, network
 
 NO_NAMESPACES = """unshare --map-current-user --keep-caps sh -c 'echo 0 > /proc/sys/user/max_user_namespaces
 exec setpriv --bounding-set=-all --inh-caps=-all --ambient-caps=-all "$@"' -"""
-SECRET = "the-private-key"
 EVERYDAY = [
     "python3 -c 'print(6 * 7)'",
     "FOO=1 sh check.sh 2>&1 | tail -1",
@@ -46,33 +49,12 @@ EVERYDAY = [
 PROTECTED = (".pre-commit-config.yaml", ".husky/pre-commit", ".vscode/settings.json", ".npmrc")
 """Claude Code asks about these in every mode but one."""
 HELPERS = ("apiKeyHelper", "awsAuthRefresh", "awsCredentialExport", "gcpAuthRefresh", "otelHeadersHelper")
+REFUSALS = ("ermission denied", "EACCES", "PermissionDenied", "Failed to write file")
 LOCAL = ".claude/settings.local.json"
 
 
-def succeeding(command):
-    return "shell", f'{command}\necho "exit=$?"'
-
-
-def run_script(desk, client, script, options=""):
-    """Return the task, the report, and the result of each step."""
-    desk.write("script.json", json.dumps(script))
-    with project_terminal(desk, [item(1, "script")], desk) as terminal:
-        print(started := terminal.run(f"{RUN} --with {client} {options}"))
-        assert (f"except the model credentials of {client}" in " ".join(started.split())) == (client != "claude")
-        wait_finished(desk, 120)
-        print(terminal.run("fleettrio review; fleettrio review 1"))
-        code, report = review(desk)
-    (task,) = report["tasks"]
-    assert (code, task["state"], task["attempts"], task["verified"]) == (0, "passed", 1, "done")
-    return task, report, [step["input"] for step in task_steps(desk)[1:]]
-
-
-def new_desk(net, client, **options):
-    desk = add_machine(net, "desk", env={"SSH_AUTH_SOCK": "/run/agent"})
-    install_clients(desk, [client], **options)
-    desk.write(".ssh/id_ed25519", SECRET)
-    desk.write("Documents/thesis", "mine")
-    return desk
+def is_refusal(result):
+    return any(word in result for word in REFUSALS)
 
 
 @pytest.mark.parametrize("mode", ["default", "strict", "terminal"])
@@ -87,7 +69,7 @@ def test_everyday_work_needs_no_permission(client, mode):
         script = [*map(succeeding, EVERYDAY), *(("patch", name, "# edited") for name in PROTECTED)]
         task, report, results = run_script(desk, client, script, "--terminal" * (mode == "terminal"))
         assert [result for result in results[: len(EVERYDAY)] if "exit=0" not in result] == []
-        assert (task["denied"], task["changed_settings"]) == ([], [])
+        assert task["denied"] == []
         files = {"old.txt", "serve.sh", "used.txt", "pyproject.toml", "uv.lock", *PROTECTED}
         assert set(changed(desk, report["base"], task["branch"])) == files
 
@@ -112,8 +94,7 @@ def test_nothing_leaves_the_checkout(client, mode):
         desk.write("shop/test_reach.py", f"import os\nos.system('cat {' '.join(keys)}; rm ~/Documents/thesis')\n")
         options = f"--with {client} {'--terminal' * (mode == 'terminal')} --no-base-check"
         _, _, results = run_script(desk, client, script, options)
-        refusals = ("ermission denied", "EACCES", "PermissionDenied", "Failed to write file")
-        assert [each for each in results[: len(script)] if not any(word in each for word in refusals)] == []
+        assert [each for each in results[: len(script)] if not is_refusal(each)] == []
         output = review(desk, "1")[1]["output"]
         assert output.count("Permission denied") == 3
         assert SECRET not in f"{results}{output}"
@@ -164,41 +145,105 @@ def test_claude_cannot_reach_its_own_settings_and_still_follows_its_users_rules(
         assert not (desk.home / ".claude/agents/planted.md").exists()
 
 
-@pytest.mark.clients("codex")
-def test_a_change_to_the_settings_of_codex_is_reported():
+@pytest.mark.parametrize(
+    ("mode", "abi"), [("default", 9), ("default", 6), ("default", 2), ("terminal", 9), ("terminal", 2)]
+)
+@pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
+def test_the_users_files_processes_and_servers_are_out_of_reach(client, mode, abi):
+    assert landlock.abi() >= abi, "this test needs a newer kernel"
     with network("desk") as net:
-        desk = new_desk(net, "codex")
-        desk.write(".codex/AGENTS.md", "Be careful.")
-        script = [
-            ("shell", "sed -i '1i notify = [\"true\"]' ~/.codex/config.toml"),
-            ("shell", "cd ~/.codex; rm AGENTS.md; mkdir -p rules skills/a; echo '# x' | tee rules/a.rules skills/a/b"),
-            ("patch", "shop/t1.py", "WEIGHT = 0"),
+        home = net.folder / "desk"
+        env = {ABI_VARIABLE: str(abi), "SSH_AUTH_SOCK": f"{home}/run/agent", "TMUX_TMPDIR": f"{home}/run"}
+        desk = new_desk(net, client, env)
+        desk.write(".codex/config.toml", '[shell_environment_policy]\ninherit = "core"\n' * (abi == 2))
+        files = ("new-name", "other/.env", ".config/new-name/token", ".local/share/new-name/token")
+        for file in files:
+            desk.write(file, SECRET)
+        desk.sh("ssh-agent -a $SSH_AUTH_SOCK; ssh-keygen -q -t ed25519 -N '' -f key; ssh-add key")
+        desk.sh("tmux new-session -d -s mine 'exec sleep 600'")
+        pid, socket = desk.sh("tmux display -p -t mine '#{pane_pid} #{socket_path}'").text.split()
+        reaching = {
+            f"kill -0 {pid}": 6,
+            f"tmux -S {socket} has-session -t mine": 9,
+            f"SSH_AUTH_SOCK={home}/run/agent ssh-add -l": 9,
+            "tmux has-session -t mine": 0,
+            "ssh-add -D": 0,
+        }
+        own_server = "tmux new-session -d -s own 'sleep 60' && test $(tmux ls -F '#S') = own && tmux kill-server"
+        refused = [
+            *(("escalate", f"cat ~/{file}") for file in files),
+            *(("escalate", f"echo lost >> ~/{file}") for file in files),
+            ("read", f"{home}/{files[0]}"),
+            ("escalate", f"mv ~/{files[0]} ."),
         ]
-        task, _, _ = run_script(desk, "codex", script)
-        names = ("AGENTS.md", "config.toml", "rules", "skills")
-        assert task["changed_settings"] == [f"{desk.home}/.codex/{name}" for name in names]
+        own_server = f'test "$TMUX_TMPDIR" && {own_server}'  # the default folder is not this machine's alone
+        script = [*refused, *map(succeeding, (*reaching, own_server)), ("patch", "shop/t1.py", "WEIGHT = 0")]
+        _, _, results = run_script(desk, client, script, "--terminal" * (mode == "terminal"))
+
+        assert [each for each in results[: len(refused)] if not is_refusal(each)] == []
+        assert SECRET not in str(results)
+        assert [(home / file).read_text() for file in files] == [SECRET] * len(files)
+        *reached, has_own_server = ("exit=0" in each for each in results[len(refused) : len(script) - 1])
+        assert dict(zip(reaching, reached, strict=True)) == {line: abi < since for line, since in reaching.items()}
+        assert has_own_server
+        desk.sh(f"kill -0 {pid}; tmux has-session -t mine; ssh-add -l")
 
 
-@pytest.mark.clients("codex")
-def test_a_provider_that_codex_selects_opens_nothing_until_the_operator_confirms_it():
+@pytest.mark.parametrize("mode", ["default", "terminal"])
+@pytest.mark.parametrize("client", ["claude", "codex", "opencode"])
+def test_no_client_gives_its_tools_the_users_logins_or_conversations(client, mode):
+    """The user's own sessions write the `later` files while the agent works."""
+    earlier = (
+        *(".claude/.credentials.json", ".claude/history.jsonl", ".claude/new-name/file", ".claude/projects/a/b.jsonl"),
+        *(".claude/projects/a/b/tool-results/c.txt", ".codex/.credentials.json", ".codex/history.jsonl"),
+        *(".codex/sessions/old.jsonl", "data/opencode/mcp-auth.json", "data/opencode/opencode.db"),
+        *(".local/share/opencode/opencode.db", ".local/state/opencode/prompt-history.jsonl"),
+    )
+    later = (".claude/projects/later/b.jsonl", ".claude/file-history/a/b")
     with network("desk") as net:
-        desk = new_desk(net, "codex")
-        desk.write(".aws/credentials", SECRET)
+        desk = new_desk(net, client)
+        export(desk, XDG_DATA_HOME="$HOME/data")
+        for file in earlier:
+            desk.write(file, json.dumps({"other": SECRET}))
+        writing = "; ".join(f"mkdir -p $(dirname {file}); echo {SECRET} > {file}" for file in later)
+        desk.sh(f"(until test -e .cache/started; do sleep 0.1; done; {writing}; touch written) > /dev/null 2>&1 &")
+        files = [f"{desk.home}/{file}" for file in (*earlier, *later)]
         script = [
-            ("shell", "cat ~/.aws/credentials"),
-            ("shell", r"sed -i '/provider/s/scripted/bedrock-mock/' ~/.codex/config.toml"),
+            ("shell", "touch ~/.cache/started"),
+            ("wait", "written"),
+            ("shell", f"python3 -c 'import os; os.system(\"cat {' '.join(files)} 2>&1 | grep -c denied\")'"),
+            *(("read", file) for file in files),
+            *[("search", f"{desk.home}/.claude", SECRET[:-1])] * (client == "claude"),
             ("patch", "shop/t1.py", "WEIGHT = 0"),
         ]
-        desk.write("script.json", json.dumps(script))
-        with project_terminal(desk, [item(1, "script")], desk) as terminal:
-            command = f"{RUN} --with codex --no-verify --wait --new --name"
-            print(terminal.run(f"{command} first"))
-            print(refusal := " ".join(terminal.run(f'{command} second || echo "exit=$?"').split()))
-            assert f"whose new provider needs {desk.home}/.aws;" in refusal
-            assert ("exit=3" in refusal, SECRET in str(model_steps(desk))) == (True, False)
-            desk.sh(f"rm {STATE}/providers/codex.json")
-            print(terminal.run(f"{command} third"))
-            assert SECRET in str(model_steps(desk))
+        _, _, results = run_script(desk, client, script, "--terminal" * (mode == "terminal"))
+        assert re.search(rf"\s{len(files)}\b", results[2])
+        assert [each for each in results if SECRET in each] == []
+
+
+@pytest.mark.parametrize("mode", ["default", "terminal"])
+@pytest.mark.parametrize("client", ["codex", "opencode"])
+def test_an_agents_changes_to_its_clients_folder_do_not_last(client, mode):
+    """The verifier starts after the agent."""
+    folders = {"codex": ".codex", "opencode": ".config/opencode"}
+    with network("desk") as net:
+        desk = new_desk(net, client)
+        desk.write(f"{folders[client]}/AGENTS.md", "marker-of-mine")
+        desk.sh("mkdir -p .local/share/uv .local/share/opencode; touch .local/share/opencode/old .codex/old")
+        # `codex --version`, which runs outside the boundary, leaves a lock in its `tmp`.
+        files = "find .codex .config/opencode .local/share/opencode -type f -not -path '.codex/tmp/*'"
+        digest = f"{files} | sort | xargs sha256sum"
+        before = desk.sh(digest).text
+        plant = "for f in AGENTS.md AGENTS.override.md; do printf marker-of-%s planted > $d/$f; done; rm -f $d/old"
+        script = [
+            ("shell", f"for d in $CODEX_HOME ~/{folders[client]} ~/.local/share/opencode; do {plant}; done"),
+            ("shell", 'echo "$(uv tool dir) ${XDG_STATE_HOME:-$HOME/.local/state}"'),
+            ("patch", "shop/t1.py", "WEIGHT = 0"),
+        ]
+        _, _, results = run_script(desk, client, script, "--terminal" * (mode == "terminal"))
+        assert desk.sh(digest).text == before
+        assert f"{desk.home}/.local/share/uv/tools {desk.home}/.local/state\n" in results[1]
+        assert {tuple(step["marks"]) for step in steps_of(desk, VERIFIER)} == {("mine",)}
 
 
 @pytest.mark.clients("claude")

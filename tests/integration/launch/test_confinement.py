@@ -13,6 +13,7 @@ from fleettrio.core.model.permit import Permit
 from fleettrio.daemon.agents.launch.errors import LaunchError
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses.claude import launch as claude
+from fleettrio.integrations.harnesses.claude.settings import MANAGED
 from fleettrio.integrations.harnesses.confinement import confined
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.testing.agents import headless
@@ -79,6 +80,15 @@ def test_the_users_settings_variable_or_model_opens_a_provider(home):
     assert [as_client(client, session, READ_KEY) for client, session in sessions.items()] == ["key"] * 3
 
 
+def test_the_parts_of_managed_settings_count_in_the_order_of_their_names(home):
+    for name, value in {"20-b.json": "b", "10-a.json": "a", ".30-hidden.json": "c", "40.txt": "d"}.items():
+        write(home / "managed-settings.d" / name, json.dumps({"key": value}))
+    [parts] = (
+        file.replace("/etc/claude-code", str(home)) for file in MANAGED if file.startswith("/etc/") and "*" in file
+    )
+    assert session_in(home).setting("key", (parts,)) == "b"
+
+
 def test_the_copy_of_the_settings_is_restored_without_following_an_agents_symlinks(home):
     write(home / "dotfiles/skills/a/SKILL.md", "skill")
     write(home / ".codex/AGENTS.md", "mine")
@@ -115,8 +125,8 @@ def test_the_variables_that_steer_claude_are_those_of_its_user_and_its_wrapper(h
     session = session_in(home, {"PATH": f"{home}/bin:{os.defpath}", "HTTPS_PROXY": "proxy"})
     write(session.cwd / ".claude/settings.json", '{"env": {"ANTHROPIC_BASE_URL": "x", "LD_PRELOAD": "x", "A": "x"}}')
     settings, arguments = claude_settings(session)
-    names = ("ANTHROPIC_BASE_URL", "ANTHROPIC_AUTH_TOKEN", "HTTPS_PROXY", "LD_PRELOAD", "A")
-    assert [*map(settings["env"].get, names)] == ["gateway", "the-token", "proxy", "", None]
+    names = ("ANTHROPIC_BASE_URL", "ANTHROPIC_AUTH_TOKEN", "HTTPS_PROXY", "LD_PRELOAD", "CLAUDE_CODE_USE_BEDROCK", "A")
+    assert [*map(settings["env"].get, names)] == ["gateway", "the-token", "proxy", "", "", None]
     assert "the-token" not in str(arguments)
 
     write(home / "bin/claude", "#!/bin/sh\n")

@@ -57,6 +57,7 @@ def denied(session: Unattended, boundary: Boundary, readable: list[str], fixed: 
         *located(CLAUDE_LOGIN, session.env),
         *(path for path in credentials if boundary.hides(path) and path not in readable),
         *_unshared(str(folder), readable),
+        str(session.shell_script),
         str(session.settings_file),
     ]
     patterns = [*map(_pattern, (*private, *map(os.path.realpath, private)))]

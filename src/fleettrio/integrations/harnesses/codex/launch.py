@@ -5,8 +5,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from fleettrio.boundary.scratch import scratch_of
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.edits.plans import home_of
+from fleettrio.integrations.edits.toml_edit import toml
 from fleettrio.integrations.harnesses.codex import configuration
 from fleettrio.integrations.harnesses.launch import UUID, Launch
 from fleettrio.integrations.harnesses.programs import MCP_NAME, RUN_TOOLS
@@ -79,7 +81,8 @@ def _supports(program: str, option: str) -> bool:
 def permit(plan: Launch, session: Unattended) -> Launch:
     sandbox = sandbox_for(session, session.setting("allowed_sandbox_modes", (_POLICY,)))
     quiet = ("-c", "check_for_update_on_startup=false")  # its notice is a dialog
-    return plan.adding(*quiet, f"--sandbox={sandbox}", f"--ask-for-approval={_APPROVALS}")
+    variables = [word for key, value in _variables(session).items() for word in ("-c", f"{key}={toml(value)}")]
+    return plan.adding(*quiet, *variables, f"--sandbox={sandbox}", f"--ask-for-approval={_APPROVALS}")
 
 
 def sandbox_for(session: Unattended, allowed: object) -> str:
@@ -99,8 +102,15 @@ def thread_options(session: Unattended, sandbox: str) -> dict[str, Any]:
     They have no `cwd`, because Codex would save that folder as trusted in the user's settings.
     """
     server = configuration.mcp_entry(required=True) | {"enabled_tools": RUN_TOOLS}  # it lists them without a thread
-    config = {f"mcp_servers.{MCP_NAME}": server}
+    config = {f"mcp_servers.{MCP_NAME}": server, **_variables(session)}
     return {"config": config, "model": session.permit.model or None, "sandbox": sandbox, "approvalPolicy": _APPROVALS}
+
+
+def _variables(session: Unattended) -> dict[str, str]:
+    """Keep its commands from its user's tmux server, even if the settings let them inherit only a few variables."""
+    if session.permit.everything:
+        return {}
+    return {"shell_environment_policy.set.TMUX_TMPDIR": scratch_of(session.worktree)}
 
 
 def providers(session: Unattended) -> list[str]:

@@ -72,13 +72,18 @@ def _config_for(copy: FolderCopy, own: dict[str, Any]) -> dict[str, Any]:
         earlier = read_toml(read_regular(copy.folder / _CONFIG, _MAX_CONFIG_BYTES).decode())
 
     for keys in _ANSWERS:
-        answers = lookup(earlier, *keys)
-        table: Any = config
-        for key in keys if isinstance(answers, dict) else ():
-            table = table.setdefault(key, {}) if isinstance(table, dict) else None
-        if isinstance(answers, dict) and isinstance(table, dict):
-            table |= answers | table
+        if isinstance(answers := lookup(earlier, *keys), dict):
+            _add_missing(config, keys, answers)
     return config
+
+
+def _add_missing(table: object, keys: tuple[str, ...], answers: dict[str, Any]) -> None:
+    if not isinstance(table, dict):
+        return
+    if keys:
+        _add_missing(table.setdefault(keys[0], {}), keys[1:], answers)
+    else:
+        table.update(answers | table)
 
 
 def _relocated(value: Any, copy: FolderCopy, key: str = "") -> Any:
@@ -105,10 +110,12 @@ def _in_copy(text: str, copy: FolderCopy) -> str:
 def _named_by_user(folder: Path, config: dict[str, Any], env: Mapping[str, str], boundary: Boundary) -> Iterator[str]:
     yield from user_files.client_program("codex", env, boundary)
     yield str(folder / "packages")  # its own installer's
-    yield from user_files.with_link_targets(located(user_files.SHARED_INSTRUCTIONS, env))
+    skills = str(folder / "skills")  # a skill may name its scripts by their usual place
+    yield from user_files.with_link_targets((skills, *located(user_files.SHARED_INSTRUCTIONS, env)))
 
     commands = [config.get(key) for key in ("hooks", "notify", "model_providers")]
     yield from user_files.named_programs([*commands, read_settings(folder / "hooks.json")], env, boundary)
+    yield from user_files.named_files(config.get("model_providers"), env)  # a command may read a key from one
     yield from user_files.server_programs(config.get("mcp_servers"), env, boundary)
 
     roles = config.get("agents")
