@@ -100,7 +100,7 @@ def test_a_check_that_fails_once_is_not_blamed_on_the_boundary(home, monkeypatch
 
 
 @pytest.mark.parametrize(
-    ("setup", "hint"), [("source activate", "the variables of set-up do not reach"), ("true", "fleettrio restart")]
+    ("setup", "hint"), [("source ./activate", "the variables of set-up do not reach"), ("true", "fleettrio restart")]
 )
 def test_a_program_that_the_check_lacks_gets_one_hint(home, monkeypatch, setup, hint):
     view = Night(
