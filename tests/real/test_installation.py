@@ -18,6 +18,7 @@ INSTALLATIONS = {
 }
 
 
+@pytest.mark.clients("claude", "codex")
 @pytest.mark.parametrize("source", INSTALLATIONS)
 def test_an_installation_takes_a_plan_to_a_merged_branch(source):
     with network("laptop", "box") as net:

@@ -117,6 +117,21 @@ def test_settings_open_the_code_that_they_name_but_no_data(home):
     assert as_client("codex", session_in(home), f"cd; cat {' '.join((*code, *data))}").split() == [*code]
 
 
+def test_a_manifest_beside_a_hook_opens_neither_conversations_nor_other_dotfiles(home):
+    data = (".claude/projects/a/b.jsonl", ".claude/lib/notes", "dotfiles/ssh/key")
+    for file in (*data, ".claude/package.json", ".claude/a.js", "dotfiles/package.json", "dotfiles/claude/b.js"):
+        write(home / file, f"{file}\n")
+    write(home / ".claude/settings.json", json.dumps({"hooks": ["node ~/.claude/a.js", "node ~/dotfiles/claude/b.js"]}))
+    write(home / ".claude/given/file", "given")
+    session = session_in(home, read=(f"{home}/.claude/given",))
+    settings, _ = claude_settings(session)
+    line = f"cd; cat .claude/a.js dotfiles/claude/b.js .claude/given/file {' '.join(data)}"
+    readable = output([settings["env"]["CLAUDE_CODE_SHELL_PREFIX"], line], session)
+    assert readable.split() == [".claude/a.js", "dotfiles/claude/b.js", "given"]
+    rules = [f"Read(/{home}/.claude/{name})" for name in ("lib", "projects/a", "given")]
+    assert [rule in settings["permissions"]["deny"] for rule in rules] == [True, True, False]
+
+
 def test_the_variables_that_steer_claude_are_those_of_its_user_and_its_wrapper(home):
     fake = f'{sys.executable} -IS {headless.__file__} true "$@"'
     write(home / "bin/claude", f"#!/bin/sh\nANTHROPIC_BASE_URL=gateway {fake}\nexit\n")

@@ -19,7 +19,10 @@ SHARED_INSTRUCTIONS = "$HOME/.agents/skills $HOME/.agents/plugins $HOME/AGENTS.m
 _CERTIFICATES = "$NODE_EXTRA_CA_CERTS $CODEX_CA_CERTIFICATE $SSL_CERT_FILE $SSL_CERT_DIR"
 _SCRIPTS = (".sh", ".bash", ".zsh", ".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".rb", ".pl", ".php", ".jar")
 _MANIFESTS = ("package.json", "pyproject.toml", "pyvenv.cfg")
-_PACKAGE_FILES = (*_MANIFESTS, "uv.lock", "tsconfig.json", "README.md", ".python-version", ".venv")
+_PACKAGE_PARTS = (
+    *(*_MANIFESTS, "uv.lock", "tsconfig.json", "README.md", ".python-version"),
+    *(".venv", "venv", "node_modules", "bin", "build", "dist", "lib", "src"),
+)
 _PACKAGE_DEPTH = 3
 _LINK_DEPTH = 3
 _MAX_WRAPPER_BYTES = 2**16
@@ -94,7 +97,7 @@ def server_programs(servers: object, env: Mapping[str, str], boundary: Boundary)
 
         folders = [word for option, word in itertools.pairwise(words) if option in ("--directory", "--project")]
         for folder in named_paths([*folders, server.get("cwd")], env):
-            if _is_package(Path(folder)):
+            if _is_package(Path(folder), boundary):
                 yield from _package_code(Path(folder))
 
 
@@ -121,21 +124,23 @@ def _with_code(program: str, boundary: Boundary) -> Iterator[str]:
             yield str(Path(*file.parts[: file.parts.index("node_modules") + 1]))
             continue
         folders = [folder for folder in file.parents[:_PACKAGE_DEPTH] if not home.is_relative_to(folder.resolve())]
-        if package := next(filter(_is_package, folders), None):
+        if package := next((folder for folder in folders if _is_package(folder, boundary)), None):
             yield from _package_code(package)
-        elif folders and file.name.endswith(_SCRIPTS):
+        if folders and file.name.endswith(_SCRIPTS):
             yield from (entry.path for entry in _entries(file.parent) if entry.name.endswith(_SCRIPTS))
 
 
-def _is_package(folder: Path) -> bool:
-    return any(os.path.isfile(folder / name) for name in _MANIFESTS)
+def _is_package(folder: Path, boundary: Boundary) -> bool:
+    """A client's own folder is none, although extensions put a manifest there."""
+    has_manifest = any(os.path.isfile(folder / name) for name in _MANIFESTS)
+    return has_manifest and os.path.realpath(folder) not in boundary.hide
 
 
 def _package_code(folder: Path) -> Iterator[str]:
-    """Omit hidden entries and the data files at its top, which is where a package keeps its keys."""
+    """Yield only its code, since it may keep keys beside that, or be a repository of dotfiles."""
     for entry in _entries(folder):
-        is_visible_folder = entry.is_dir() and not entry.name.startswith(".")
-        if is_visible_folder or entry.name in _PACKAGE_FILES or entry.name.endswith(_SCRIPTS):
+        is_python_package = os.path.isfile(f"{entry.path}/__init__.py")
+        if entry.name in _PACKAGE_PARTS or entry.name.endswith(_SCRIPTS) or is_python_package:
             yield entry.path
 
 

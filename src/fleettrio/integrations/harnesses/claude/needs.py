@@ -56,7 +56,7 @@ def denied(session: Unattended, boundary: Boundary, readable: list[str], fixed: 
     private = [
         *located(CLAUDE_LOGIN, session.env),
         *(path for path in credentials if boundary.hides(path) and path not in readable),
-        *_unshared(str(folder), readable),
+        *_unshared(str(folder), [*readable, *real(map(os.path.expanduser, session.permit.read))]),
         str(session.shell_script),
         str(session.settings_file),
     ]
