@@ -51,7 +51,8 @@ _DEFAULT = re.compile(
         | it | jwt | key | local | localhost | long | mariadb | me | minio | mock | mongo | my | mysql | needed | none
         | not | null | oauth | ollama | only | optional | pass | passw[o0]rd | placeholder | postgres | postgresql
         | production | provided | rabbitmq | random | redis | replace | required | root | sample | secret | secure | sk
-        | string | strong | super | test | testing | this | token | true | undefined | user | very | x | your )*
+        | string | strong | super | test | testing | this | token | true | undefined | user | very | x | your
+        | lmstudio )*
       (123(4(5(6(7(8(90?)?)?)?)?)?)?)?""",
     re.VERBOSE,
 )

@@ -5,6 +5,7 @@ import os
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from fleettrio.boundary.places import located
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import HARNESSES, find_integration
 lazy from fleettrio.integrations.harnesses.folder_copy import FolderCopy
@@ -34,6 +35,11 @@ def login_files(env: Mapping[str, str]) -> list[str]:
             if not os.path.islink(copied := copy.folder / login.name):  # an agent would choose what is read
                 files.append(copied)
     return [str(file) for file in files if os.path.isfile(file)]
+
+
+def settings_files(env: Mapping[str, str]) -> list[str]:
+    """Return the clients' settings that agents' commands can read, and that may have a key."""
+    return [path for own in _own_folders(HARNESSES) for path in located(own.settings, env)]
 
 
 def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[str]:

@@ -11,7 +11,7 @@ from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio.boundary.toolchains import credential_files
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.harnesses.confinement import login_files
+from fleettrio.integrations.harnesses.confinement import login_files, settings_files
 from fleettrio.runs.git.secret_values import Origins, values_of_login, values_of_settings, values_of_variable
 
 type _Reader = Callable[[bytes, str], Origins]
@@ -44,7 +44,8 @@ def _in_variables(variables: frozenset[tuple[str, str]]) -> frozenset[tuple[byte
 
 def _in_files(env: Mapping[str, str]) -> Iterator[Origins]:
     home = os.path.join(env.get("HOME") or os.path.expanduser("~"), "")
-    for paths, reader in ((credential_files(env), values_of_settings), (login_files(env), values_of_login)):
+    settings = [*credential_files(env), *settings_files(env)]
+    for paths, reader in ((settings, values_of_settings), (login_files(env), values_of_login)):
         for path in paths:
             with contextlib.suppress(OSError):  # agents cannot read it either
                 status = os.stat(path)

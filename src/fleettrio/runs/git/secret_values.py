@@ -57,8 +57,8 @@ _NETRC_LOGIN = re.compile(r"(?:machine\s+\S+\s+)?login\s+(\S+)")
 _NAMES_ACCOUNT = re.compile(r"(?!.*(?:pass|pwd|secret|token|key)).*\b(?:user|username|login|database|db|db name)")
 _XML_COMMENT = re.compile(r"<!--.*?(?:-->|\Z)", re.DOTALL)
 _ALIASES = re.compile(r"(?m)^[ \t]*alias[ \t][^=\n]*=|^\[alias\]\s*\n(?:(?![ \t]*\[).*\n?)*")
-_COMMAND = re.compile(r"\$[({]|^\$'|^\$[A-Za-z_]+$|`.*`|^!.* | --?[a-z]| [|&]")
-"""Shell code, which computes a secret and is none."""
+_COMMAND = re.compile(r"\$[({]|^\$'|^\$[A-Za-z_]+$|`.*`|^!.* | --?[a-z]| [|&]|\{(?:env|file):")
+"""Shell code, or a reference as opencode writes it. That computes a secret, and is none."""
 _LONG_WORD = re.compile(r"[\w-]{20,}")
 _OF_LOGIN = re.compile(r'"(access|refresh|key)"(?=\s*:)')
 """What opencode calls its tokens. In other files, these names are settings."""
