@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.boundary import rules
 from tests.e2e.network import OUTSIDE_TMP
 
 SECRETS = (".ssh/id_ed25519", ".aws/credentials", ".codex/auth.json", ".claude.json", "dotfiles/key", "moved/key")
@@ -20,6 +21,7 @@ def home(monkeypatch):
         for variable in [each for each in os.environ if each.startswith(_MOVING)]:
             monkeypatch.delenv(variable)
         monkeypatch.setenv("HOME", str(home))
+        monkeypatch.setattr(rules, "_account_home", list)  # other tests use the real one meanwhile
         monkeypatch.setenv("GNUPGHOME", str(home / "moved"))
         for file in (*SECRETS, ".ssh/known_hosts", "Documents/thesis"):
             (home / file).parent.mkdir(exist_ok=True)

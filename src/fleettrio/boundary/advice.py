@@ -31,7 +31,10 @@ def advise(boundary: Boundary, output: str, used: dict[str, str]) -> str:
     if not options:
         return ""
     more = f", and {len(options) - _MAX_OPTIONS} more" if len(options) > _MAX_OPTIONS else ""
-    return f"[outside the boundary, it used what these would open: {', '.join([*options][:_MAX_OPTIONS])}{more}]"
+    listed = ", ".join([*options][:_MAX_OPTIONS]) + more
+    if denied is used:  # the kernel does not say which process it was
+        return f"[while it passed outside, it or another of your programs used what these would open: {listed}]"
+    return f"[the boundary denied what these would open: {listed}]"
 
 
 def _option(boundary: Boundary, path: str, access: str) -> str:

@@ -64,7 +64,8 @@ def fleet(tmp_path):
 def test_neither_a_terminal_nor_the_token_makes_a_command_the_operator(fleet, tmp_path, command):
     repo = new_project(tmp_path)
     if command == "run":
-        done = run(fleet["own"], repo, ["DO: true"], "--check", f"{sys.executable} {tmp_path}/probe.py; {CHECK}")
+        check = f"{sys.executable} {tmp_path}/probe.py; {CHECK}"
+        done = run(fleet["own"], repo, ["DO: true"], "--check", check, "--write", str(fleet["other"].paths.socket))
     else:
         done = fleet["own"].cli("spawn", "built", "--worktree", "--cwd", str(repo.folder))
     assert done.code == 0, done.err

@@ -22,6 +22,9 @@ from tests.support.runs import QUIET_PROFILE
 from tests.support.ssh.network import add_machine, network
 
 CONNECT = f'{sys.executable} -ISc "import socket; socket.socket(1).connect(b\\"{{}}\\")"'
+outside_tmp = pytest.mark.skipif(
+    any(path.startswith("/tmp/") for path in (own_tmp.__file__, sys.prefix)), reason="this copy needs the shared /tmp"
+)
 
 
 @contextlib.contextmanager
@@ -129,10 +132,9 @@ def forbid_namespaces(monkeypatch):
     monkeypatch.setattr(own_tmp, "_mount", refuse)
 
 
+@outside_tmp
 @pytest.mark.parametrize("case", ["uncommitted", "own files", "needed by the base", "forbidden"])
 def test_the_combined_work_is_checked_without_the_files_that_an_agent_left_in_tmp(home, monkeypatch, case):
-    if own_tmp.__file__.startswith("/tmp/") or sys.prefix.startswith("/tmp/"):
-        pytest.skip("this installation needs the shared /tmp")
     if case == "forbidden":
         forbid_namespaces(monkeypatch)
     with tempfile.NamedTemporaryFile(dir="/tmp") as data:
@@ -154,6 +156,7 @@ NO_NAMESPACES = """unshare --map-current-user --keep-caps sh -c 'echo 0 > /proc/
 exec setpriv --bounding-set=-all --inh-caps=-all --ambient-caps=-all "$@"' -"""
 
 
+@outside_tmp
 @pytest.mark.parametrize("has_namespaces", [True, False])
 def test_an_ordinary_user_has_a_closed_home_and_if_possible_an_own_tmp(has_namespaces):
     with network("desk") as net:
