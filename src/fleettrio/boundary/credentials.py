@@ -21,8 +21,11 @@ _PUBLIC = """$HOME/.ssh/config $HOME/.ssh/config.d $HOME/.ssh/conf.d $HOME/.ssh/
     $HOME/.local/state/fleettrio/launchers"""
 _AZURE = ("", "$AZURE_CONFIG_DIR")
 _CLOUDS = {
-    "bedrock": ("$HOME/.aws $AWS_SHARED_CREDENTIALS_FILE", "$HOME/.aws/sso $HOME/.aws/cli $HOME/.aws/login"),
-    "vertex": ("$CLOUDSDK_CONFIG", ""),
+    "bedrock": (
+        "$HOME/.aws $AWS_SHARED_CREDENTIALS_FILE $AWS_CONFIG_FILE $AWS_WEB_IDENTITY_TOKEN_FILE $AWS_CA_BUNDLE",
+        "$HOME/.aws/sso $HOME/.aws/cli $HOME/.aws/login",
+    ),
+    "vertex": ("$CLOUDSDK_CONFIG $GOOGLE_APPLICATION_CREDENTIALS", ""),
     "azure": _AZURE,
     "foundry": _AZURE,
 }

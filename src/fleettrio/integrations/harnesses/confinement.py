@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from fleettrio.boundary.places import located
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import HARNESSES, find_integration
+lazy from fleettrio.boundary.credentials import cloud_paths
 lazy from fleettrio.integrations.harnesses.folder_copy import FolderCopy
 lazy from fleettrio.integrations.harnesses.logins import synchronise
 lazy from fleettrio.integrations.harnesses.needs import Needs, OwnFolder
@@ -54,7 +55,7 @@ def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[
         raise ConfigError([f"cannot prepare the files of {client} for a run: {error}"]) from error
     synchronise_logins([client], session.env)
 
-    read, write = session.provider_paths(needs.providers(session))
+    read, write = cloud_paths(needs.providers(session), session.env)
     if session.has_terminal:
         write.append(str(session.hook_spool))
     return boundary.opening(write=write, read=read).client_command(argv)

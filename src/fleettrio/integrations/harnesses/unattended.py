@@ -1,24 +1,16 @@
 """A client that nobody watches."""
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
-from fleettrio.boundary.credentials import cloud_paths
-from fleettrio.boundary.places import located
 from fleettrio.boundary.rules import Boundary, boundary_of
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.core.model.permit import Permit
 from fleettrio.integrations.edits.conflicts import lookup
 from fleettrio.integrations.harnesses.requirements import find_setting, read_settings, settings_files
-
-_CLOUD_FILES = {
-    "bedrock": "$AWS_CONFIG_FILE $AWS_WEB_IDENTITY_TOKEN_FILE $AWS_CA_BUNDLE",
-    "vertex": "$GOOGLE_APPLICATION_CREDENTIALS",
-}
-"""The variables that name further files of a provider's credentials, by a part of its name."""
 
 
 class Unattended(msgspec.Struct, frozen=True):
@@ -76,13 +68,6 @@ class Unattended(msgspec.Struct, frozen=True):
     def boundary(self) -> Boundary:
         """Return the boundary of its run's commands."""
         return boundary_of(self.worktree, self.paths, self.env, self.permit)
-
-    def provider_paths(self, providers: Sequence[str]) -> tuple[list[str], list[str]]:
-        """Return the paths that a client of these model providers must read, and those that it must write."""
-        read, write = cloud_paths(providers, self.env)
-        chosen = " ".join(providers).lower()
-        named = " ".join(variables for name, variables in _CLOUD_FILES.items() if name in chosen)
-        return [*read, *located(named, self.env)], write
 
     @property
     def add_dir(self) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from pathlib import Path
 from fleettrio._util.files import read_regular
 from fleettrio.boundary.places import is_below, link_below, located, real
 from fleettrio.boundary.rules import Boundary
+from fleettrio.boundary.survey import entries
 
 SHARED_INSTRUCTIONS = "$HOME/.agents/skills $HOME/.agents/plugins $HOME/AGENTS.md $HOME/CLAUDE.md"
 _CERTIFICATES = "$NODE_EXTRA_CA_CERTS $CODEX_CA_CERTIFICATE $SSL_CERT_FILE $SSL_CERT_DIR"
@@ -44,12 +45,11 @@ def with_link_targets(paths: Iterable[str]) -> Iterator[str]:
 
 
 def _links_in(folder: str, depth: int) -> Iterator[str]:
-    with contextlib.suppress(OSError), os.scandir(folder) as entries:
-        for entry in entries:
-            if entry.is_symlink():
-                yield entry.path
-            if depth > 1 and entry.name not in ("node_modules", ".git"):
-                yield from _links_in(entry.path, depth - 1)
+    for entry in entries(folder):
+        if entry.is_symlink():
+            yield entry.path
+        if depth > 1 and entry.name not in ("node_modules", ".git"):
+            yield from _links_in(entry.path, depth - 1)
 
 
 def named_paths(settings: object, env: Mapping[str, str]) -> Iterator[str]:
@@ -145,6 +145,4 @@ def _package_code(folder: Path) -> Iterator[str]:
 
 
 def _entries(folder: Path) -> list[os.DirEntry[str]]:
-    with contextlib.suppress(OSError), os.scandir(folder) as entries:
-        return [entry for entry in entries if not entry.is_symlink()]
-    return []
+    return [entry for entry in entries(str(folder)) if not entry.is_symlink()]

@@ -10,9 +10,7 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from msgspec.structs import replace
-
-from fleettrio.boundary.credentials import CLAUDE_LOGIN
+from fleettrio.boundary.credentials import CLAUDE_LOGIN, cloud_paths
 from fleettrio.boundary.places import create, is_below, located, real
 from fleettrio.boundary.rules import Boundary
 from fleettrio.integrations.edits.conflicts import lookup
@@ -51,7 +49,7 @@ def shared(session: Unattended, boundary: Boundary) -> list[str]:
 def denied(session: Unattended, boundary: Boundary, readable: list[str], fixed: Mapping[str, str]) -> list[str]:
     """Return the rules that keep its file tools from all that only the client may use. `readable` is from `shared`."""
     folder = _folder(session.env)
-    provider_read, provider_write = session.provider_paths(providers(session))
+    provider_read, provider_write = cloud_paths(providers(session), session.env)
     credentials = (*provider_read, *provider_write, *_keys(session, boundary, fixed), *located(_PROFILES, session.env))
     private = [
         *located(CLAUDE_LOGIN, session.env),
@@ -131,7 +129,7 @@ def _keys(session: Unattended, boundary: Boundary, fixed: Mapping[str, str]) -> 
     own = session.without_project()
     named = user_files.named_files([own.setting(key, SETTINGS) for key in HELPERS], session.env)
     in_settings = {name: variable(session, name) for name in own.merged("env", SETTINGS)}
-    read, _ = replace(session, env={**session.env, **in_settings}).provider_paths(providers(session))
+    read, _ = cloud_paths(providers(session), {**session.env, **in_settings})
     return user_files.openable((*named, *filter(os.path.isfile, read), *located(_KEYS, fixed)), boundary)
 
 
