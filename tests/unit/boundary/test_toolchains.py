@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.boundary import toolchains
+from fleettrio.boundary import survey, toolchains
 from fleettrio.boundary.caches import tool_variables, writable_caches
 from fleettrio.boundary.places import is_below, real
 from fleettrio.boundary.toolchains import credential_files, readable_toolchains
@@ -247,6 +247,8 @@ def test_a_file_with_credentials_is_listed_if_it_is_readable(home, name, text, i
     ],
 )
 def test_a_search_is_repeated_only_after_a_change(home, monkeypatch, change, opened):
+    version = survey._version  # other tests change the folders above this home, which is a reason to search too
+    monkeypatch.setattr(survey, "_version", lambda path: version(path) if path.startswith(str(home.folder)) else None)
     files = {".bashrc": ". ~/a", ".profile": "for f in ~/sh/*; do . $f; done", "sh/old.sh": "", "opt/bin/e": ""}
     names = ["a", "b", "tools/c", "opt/d"]
     home.add(files | dict.fromkeys(names, ""), PATH="~/tools:~/opt/bin")
