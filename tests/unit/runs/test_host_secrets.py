@@ -135,17 +135,18 @@ def test_a_refreshed_token_stays_a_secret(home, monkeypatch):
     assert origins[A.encode()] == origins[f"{B}-2".encode()] == "access_token in ~/auth.json"
 
 
-def test_the_keys_in_a_clients_settings_are_secrets(home, monkeypatch):
+@pytest.mark.parametrize("file", ["opencode/opencode.json", "opencode/config.json", ".opencode/opencode.jsonc"])
+def test_the_keys_in_a_clients_settings_are_secrets(home, monkeypatch, file):
     for name in ("CODEX_HOME", "XDG_CONFIG_HOME"):
         monkeypatch.setenv(name, str(home))
     keys = (B, "{env:SHOP_API_KEY}", "{file:~/shop-key}", "lm-studio")
     providers = {str(n): {"options": {"apiKey": key}} for n, key in enumerate(keys)}
-    (home / "opencode").mkdir()
-    (home / "opencode/opencode.json").write_text(json.dumps({"provider": providers}))
+    (home / file).parent.mkdir()
+    (home / file).write_text(json.dumps({"provider": providers}))
     (home / ".env").write_text(f"SHOP_API_KEY={A}")
     (home / "config.toml").write_text('[model_providers.shop]\nenv_key = "SHOP_API_KEY"')
     found = {value.decode(): origin for value, origin in host_secrets.host_secrets() if " in ~/" in origin}
-    assert found == {A: "SHOP_API_KEY in ~/.env", B: "apiKey in ~/opencode/opencode.json"}
+    assert found == {A: "SHOP_API_KEY in ~/.env", B: f"apiKey in ~/{file}"}
 
 
 def test_odd_files_hide_no_other_secret(home, monkeypatch):

@@ -5,7 +5,6 @@ import os
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from fleettrio.boundary.places import located
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import HARNESSES, find_integration
 lazy from fleettrio.boundary.credentials import cloud_paths
@@ -40,7 +39,7 @@ def login_files(env: Mapping[str, str]) -> list[str]:
 
 def settings_files(env: Mapping[str, str]) -> list[str]:
     """Return the clients' settings that agents' commands can read, and that may have a key."""
-    return [path for own in _own_folders(HARNESSES) for path in located(own.settings, env)]
+    return [str(file) for own in _own_folders(HARNESSES) for file in own.settings(env)]
 
 
 def confined(client: str, argv: Sequence[str], session: Unattended) -> Sequence[str]:

@@ -31,8 +31,8 @@ class OwnFolder(msgspec.Struct, frozen=True, kw_only=True):
     copy_name: str
     """Its path in the folder that the host keeps for this client."""
     logins: tuple[Login, ...]
-    settings: str
-    """The user's settings that may have a key too, as `located` takes them."""
+    settings: Callable[[Mapping[str, str]], list[Path]]
+    """Return the user's settings that may have a key too."""
 
 
 class Needs(msgspec.Struct, frozen=True, kw_only=True):

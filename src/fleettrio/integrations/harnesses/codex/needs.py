@@ -137,7 +137,7 @@ def _account(login: object) -> tuple[object, ...]:
 _OWN_FOLDER = OwnFolder(
     locate=lambda env: Path(located("$CODEX_HOME", env)[0]),
     copy_name="home",
-    settings=f"$CODEX_HOME/{_CONFIG} $CODEX_HOME/.env",
+    settings=lambda env: [*map(Path, located(f"$CODEX_HOME/{_CONFIG} $CODEX_HOME/.env", env))],
     logins=(
         Login(
             name="auth.json",

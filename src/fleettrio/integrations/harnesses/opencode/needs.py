@@ -80,7 +80,7 @@ def _named_by_user(env: Mapping[str, str], boundary: Boundary) -> Iterator[str]:
 _OWN_FOLDER = OwnFolder(
     locate=lambda env: Path(located("$XDG_DATA_HOME/opencode", env)[0]),
     copy_name=f"data/{_NAME}",
-    settings="$XDG_CONFIG_HOME/opencode/opencode.json $XDG_CONFIG_HOME/opencode/opencode.jsonc $OPENCODE_CONFIG",
+    settings=own_files,
     logins=(
         Login(
             name="auth.json",
