@@ -10,7 +10,7 @@ from pathlib import Path
 PACKAGES = {
     "claude": "@anthropic-ai/claude-code",
     "codex": "@openai/codex",
-    "opencode": "opencode-ai",
+    "opencode": "@opencode/cli",
     "pi": "@earendil-works/pi-coding-agent",
     "copilot": "@github/copilot",
     "qwen": "@qwen-code/qwen-code",

@@ -4,18 +4,17 @@ from tests.real.harnesses import Facts
 
 
 def files(url, _work):
-    provider = {"npm": "@ai-sdk/openai-compatible", "options": {"baseURL": f"{url}/v1", "apiKey": "none"}}
-    plugin_api = {"dependencies": {"@opencode-ai/plugin": "*"}}
+    provider = {
+        "package": "@opencode/ai/providers/openai-compatible",
+        "settings": {"baseURL": f"{url}/v1", "apiKey": "none"},
+        "models": {"m": {"name": "m"}},
+    }
     return {
         ".config/opencode/opencode.json": {
             "model": "scripted/m",
-            "provider": {"scripted": provider | {"models": {"m": {"name": "m"}}}},
-            "permission": {"bash": "ask"},
+            "providers": {"scripted": provider},
+            "permissions": [{"action": "shell", "resource": "*", "effect": "ask"}],
         },
-        # Without these, opencode fetches its plugin API from npm at start-up.
-        ".config/opencode/package.json": plugin_api,
-        ".config/opencode/package-lock.json": {"packages": {"": plugin_api}},
-        ".config/opencode/node_modules/.keep": "",
     }
 
 
@@ -29,7 +28,7 @@ def interrupt(client):
 FACTS = Facts(
     env=lambda _url: {"OPENCODE_DISABLE_AUTOUPDATE": "1", "OPENCODE_DISABLE_MODELS_FETCH": "1"},
     files=files,
-    shell_call=lambda command: ("bash", {"command": command, "description": "test"}),
+    shell_call=lambda command: ("shell", {"command": command}),
     tool_prefix="fleet_",
     modes=("launch", "setup"),
     prompt="╹▀",
