@@ -12,7 +12,6 @@ import json
 import os
 import re
 import signal
-import ssl
 import subprocess
 import tempfile
 from collections.abc import Mapping
@@ -23,6 +22,7 @@ lazy import httpx2
 from fleettrio import __version__
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio._util.observe import COUNTERS, get_logger
+from fleettrio._util.tls import client_context
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.settings import NotifySection
 from fleettrio.core.model.actions import Notify
@@ -182,7 +182,7 @@ def _post(address: str, data: bytes) -> str:
     try:
         url, limits = httpx2.URL(address), {"timeout": httpx2.Timeout(LIMIT_S).as_dict()}
         request = httpx2.Request("POST", url, headers=_HEADERS, content=data, extensions=limits)
-        with open_transport(ssl.create_default_context(), proxy_for(url, "https"), LIMIT_S) as transport:
+        with open_transport(client_context(), proxy_for(url, "https"), LIMIT_S) as transport:
             response = transport.handle_request(request)  # its body is never read
     except ConfigError as error:
         return f"request failed: {error}"

@@ -124,6 +124,8 @@ class _Installer:
                 target = conda.target_of(platform.system, platform.processor, platform.release)
                 specs = [_SPECS[name] for name in names]
                 conda.install_packages(folder, specs, target, final_prefix=prefix, what=what, reporter=self._reporter)
+                # conda-forge's list of authorities would hide the machine's own, which may include a company's.
+                (folder / "ssl/cert.pem").unlink(missing_ok=True)
                 self._reporter.progress(f"packing {what}")
                 archive = pack(folder)
             self._copy(what, archive, archive.unpacked, script)

@@ -16,6 +16,7 @@ import msgspec
 
 from fleettrio import __version__
 from fleettrio._util.httpclient import open_transport, os_error_behind
+from fleettrio._util.tls import client_context
 from fleettrio.bridge.amq.root import TRANSPORT_ACCEPTED
 from fleettrio.bridge.envelope import Envelope, encode
 from fleettrio.bridge.receipts import Receipt
@@ -210,7 +211,7 @@ class Client:
 
 def _tls_context(ca_file: str) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cafile=ca_file) if ca_file else httpx2.create_ssl_context()
+        return client_context(ca_file)
     except OSError as error:
         problem = f"cannot load certificates from {ca_file or 'SSL_CERT_FILE'}: {error.strerror}"
         raise ConfigError([problem], hint="set `ca_file` in bridge.toml to a PEM file") from None

@@ -13,6 +13,7 @@ import ssl
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+from fleettrio._util.tls import client_context
 from fleettrio._util.usertext import UnreadableText, character_name, decode_text, first_invisible
 from fleettrio.config.addresses import is_loopback
 from fleettrio.config.broker import BrokerSettings
@@ -155,12 +156,13 @@ def tls_context(ca_file: str) -> ssl.SSLContext:
     It trusts `ca_file`, or the system's certificates if `ca_file` is empty.
     """
     try:
-        context = ssl.create_default_context(cafile=ca_file or None)
+        context = client_context(ca_file)
     except OSError as error:
         reason = "it holds no valid PEM certificate" if isinstance(error, ssl.SSLError) else error.strerror
+        source = f"broker.ca_file: {ca_file}" if ca_file else "SSL_CERT_FILE"
         raise ConfigError(
-            [f"broker.ca_file: {ca_file} cannot be used: {reason}"],
-            hint=f"copy the certificate of the broker's CA, in PEM format, to {ca_file}",
+            [f"{source} cannot be used: {reason}"],
+            hint=f"copy the certificate of the broker's CA, in PEM format, to {ca_file or 'that file'}",
         ) from error
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     return context

@@ -143,6 +143,10 @@ def test_machine_behind_a_jump_host_gets_python_and_tmux(net, laptop, box):
 
     laptop.ok("connect", "third")
 
+    # With a list of authorities of its own, the copied Python would ignore the machine's.
+    script = "import os, ssl; print(os.path.exists(ssl.get_default_verify_paths().openssl_cafile))"
+    [python] = third.home.glob(f"{DATA}/runtime/*/bin/python3")
+    assert third.sh(f"{python} -", script.encode()).text.strip() == "False"
     attach_worker(third)
     assert (answer(third, "worker@box"), answer(box, "worker@third")) == ("task-1 on box", "task-1 on third")
     laptop.ok("spawn", "pane@third", "--name", "coder")

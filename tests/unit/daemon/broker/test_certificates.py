@@ -11,21 +11,18 @@ import trustme
 
 from fleettrio.daemon.broker.login import tls_context, tls_fix
 from fleettrio.testing.certificates import make_certificates
+from tests.support import handshakes
 
 MANUAL = Path(__file__).parents[4] / "docs" / "how-to" / "broker.md"
 
 
 def handshake(folder, name="broker.example"):
-    """Verify the server's certificate in `folder` as strictly as Python does."""
-    client, server = tls_context(str(folder / "ca.pem")), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    client.verify_flags |= ssl.VERIFY_X509_STRICT
-    server.load_cert_chain(folder / "server.pem", folder / "server.key")
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    dialler = client.wrap_bio(down, up, server_hostname=name)
-    for side in (dialler, server.wrap_bio(up, down, server_side=True)):
-        with pytest.raises(ssl.SSLWantReadError):
-            side.do_handshake()
-    dialler.do_handshake()
+    handshakes.handshake(tls_context(str(folder / "ca.pem")), folder, name)
+
+
+def passes_documented_check(folder):
+    command = re.search(r"`(openssl verify .*?)`", MANUAL.read_text())[1]
+    return subprocess.run(command.split(), cwd=folder, capture_output=True, check=False).returncode == 0
 
 
 def remedy(folder, name="broker.example"):
@@ -43,12 +40,14 @@ def follow_recipe(folder, without=()):
 def test_documented_recipe_passes_strict_verification(tmp_path):
     follow_recipe(tmp_path)
     handshake(tmp_path)
+    assert passes_documented_check(tmp_path)
 
 
 @pytest.mark.release
 def test_ca_without_key_usage_points_to_the_recipe(tmp_path):
     follow_recipe(tmp_path, without="keyUsage")
     assert "keyUsage" in remedy(tmp_path)
+    assert not passes_documented_check(tmp_path)
 
 
 def test_wrong_name_and_unknown_ca_have_their_own_remedies(tmp_path):
