@@ -12,6 +12,7 @@ drops its environment, leaves its session and loses its parent.
 import functools
 import hashlib
 import os
+import resource
 import signal
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -105,7 +106,8 @@ def _stamp_for(env: Iterable[str]) -> int:
 
 def _stamped_numbers(pid: int) -> tuple[int, ...]:
     limit = lock_limit_of(pid) or 0
-    return divmod(limit - _STAMPED, 2**_MARK_BITS) if limit >= _STAMPED else ()
+    is_stamp = limit >= _STAMPED and limit != resource.RLIM_INFINITY
+    return divmod(limit - _STAMPED, 2**_MARK_BITS) if is_stamp else ()
 
 
 def _members(marks: Collection[str], known: Mapping[int, int]) -> Members:

@@ -1,13 +1,14 @@
 """Ending everything that a program started."""
 
 import os
+import resource
 import subprocess
 import sys
 
 import pytest
 import trio
 
-from fleettrio._util import processes
+from fleettrio._util import process_trees, processes
 from fleettrio._util.process_trees import end_tree, stamper, tree_mark
 from fleettrio._util.processes import is_running, wait_for_exit
 from fleettrio.panes.processes import end_process, process_of
@@ -45,6 +46,11 @@ with subprocess.Popen(["cat"], stdin=subprocess.PIPE, start_new_session=True) as
     assert end_tree({str(tmp_path)!r}) and child.poll() is None
 """
     subprocess.run([sys.executable, "-c", program], preexec_fn=stamper(tree_mark(str(tmp_path))), check=True)
+
+
+def test_process_without_a_limit_has_no_stamp(monkeypatch):
+    monkeypatch.setattr(process_trees, "lock_limit_of", lambda _: resource.RLIM_INFINITY)
+    assert process_trees._stamped_numbers(os.getpid()) == ()
 
 
 @pytest.mark.parametrize("is_tree", [False, True], ids=["session", "tree"])

@@ -24,7 +24,8 @@ class Descriptors:
     """The descriptors that connections may use, given this process's limits."""
 
     def __init__(self) -> None:
-        soft, hard = (_CEILING if limit < 0 else limit for limit in resource.getrlimit(resource.RLIMIT_NOFILE))
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        soft, hard = (_CEILING if limit == resource.RLIM_INFINITY else limit for limit in limits)
         self._soft, self._ceiling = soft, min(hard, _CEILING)
         self._reserve = min(_RESERVE, soft // 2)
         self.available = self._ceiling - self._reserve

@@ -119,8 +119,8 @@ async def download(rattler: Any, client: Any, records: list[Any], folder: Path) 
 
 async def _install(request: dict[str, Any]) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if 0 <= soft < _OPEN_FILES:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (_OPEN_FILES if hard < 0 else min(hard, _OPEN_FILES), hard))
+    if soft < _OPEN_FILES:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, _OPEN_FILES), hard))
     scratch = Path(request["scratch"])
     sys.path.insert(0, str(scratch / "tool"))
     import rattler.package_streaming  # type: ignore[import-not-found]
