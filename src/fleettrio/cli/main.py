@@ -17,7 +17,7 @@ import click
 
 from fleettrio import __version__
 from fleettrio._util.locations import SOCKET_VARIABLE
-from fleettrio.cli.common.arguments import takes_body
+from fleettrio.cli.common.arguments import ENCODING_HINT, takes_body
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.output import print_error, set_reader
 from fleettrio.cli.common.paths import DirectoryDeleted, working_directory
@@ -189,7 +189,7 @@ def run(arguments: list[str], group: click.Command = cli, program: str = "fleett
     except UnicodeError as problem:  # the text is not shown, because it may be a password
         encoding = getattr(problem, "encoding", "text")
         message = f"an argument, a variable, a directory name or the input is not valid {encoding}"
-        return _fail(message, "set LANG to the encoding of your terminal, or use UTF-8 throughout", USAGE)
+        return _fail(message, ENCODING_HINT, USAGE)
     except (OSError, ExceptionGroup) as problem:
         if not isinstance(cause := first_of(problem), OSError):
             raise

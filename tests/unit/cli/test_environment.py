@@ -59,6 +59,11 @@ def test_no_text_is_lost_to_the_output_encoding(cli, mail, env):
     assert finish(cli, "show", "1234", "--body", env=env)[1] == TEXT.encode() + b"\xff"
 
 
+def test_output_is_utf8_whatever_the_locale(cli, mail):
+    env = ASCII | {"PYTHONUTF8": ""}
+    assert TEXT.encode() in finish(cli, "inbox", "--take", "--json", env=env)[1]
+
+
 def test_utf8_arguments_work_in_an_ascii_locale(cli, mail):
     assert finish(cli, "send", "w", TEXT, "--key", TEXT, env=ASCII)[0] == 0
     assert [(request.body, request.key) for request in mail.params_of("send")] == [(TEXT.encode(), TEXT)]

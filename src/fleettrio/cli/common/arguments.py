@@ -13,6 +13,7 @@ from fleettrio.cli.common.options import BodyArgument, TimeType, WaitOption
 from fleettrio.cli.common.output import warn, warn_ignored
 from fleettrio.cli.common.paths import DirectoryDeleted, expand_home, working_directory
 
+ENCODING_HINT = "use UTF-8 throughout, or set PYTHONUTF8=0 and LANG to the encoding of your terminal"
 _OPTION_LIKE = re.compile(r"-+[^\W\d]")
 _SHORT_DURATION = re.compile(r"\d+(\.\d+)?(s|m|min|h|d)")
 _PATH_METAVARS = frozenset({"FILE", "FOLDER", "PANE"})
@@ -94,10 +95,10 @@ def _option_value(option: click.Option, value: str, rest: collections.deque[str]
     if isinstance(option.type, TimeType) and rest and TimeType.accepts(whole := f"{value} {rest[0]}"):
         warn(f"{rest[0]!r} was not read as part of {option.opts[0]}; to include it, quote {whole!r}")
     try:
-        # UTF-8 typed in an ASCII locale arrives as undecodable bytes.
+        # With PYTHONUTF8=0, UTF-8 typed in an ASCII locale arrives as undecodable bytes.
         return value.encode("utf-8", "surrogateescape").decode()
     except UnicodeError:
-        text = f"not valid {sys.getfilesystemencoding()}; set LANG to the encoding of your terminal"
+        text = f"not valid {sys.getfilesystemencoding()}; {ENCODING_HINT}"
         raise click.BadParameter(text, ctx, option) from None
 
 

@@ -103,7 +103,7 @@ def print_json(result: msgspec.Struct | Record | dict[str, Any]) -> None:
 
 
 def write_json(data: bytes) -> None:
-    """Write encoded JSON and a newline. Outside a UTF-8 locale, escape it to ASCII, which all readers agree on."""
+    """Write encoded JSON and a newline. Unless the output is UTF-8, escape it to ASCII, which all readers agree on."""
     if not data.isascii() and codecs.lookup(sys.stdout.encoding).name != "utf-8":
         import json
         import re
