@@ -70,7 +70,8 @@ MAX_REQUEST_BYTES = 32 * 2**20
 MAX_ALLOWED = 64
 _Text = Annotated[str, Meta(min_length=1, max_length=MAX_TEXT)]
 _Limit = Annotated[float, Meta(gt=0)]
-_Places = Annotated[list[Annotated[str, Meta(pattern=r"^[/~][^\x00]{0,999}\Z")]], Meta(max_length=MAX_ALLOWED)]
+_Place = Annotated[str, Meta(max_length=1_000, pattern=r"^[/~][^\x00]*\Z")]
+_Places = Annotated[list[_Place], Meta(max_length=MAX_ALLOWED)]
 _Profiles = Annotated[list[Line], Meta(max_length=64)]
 
 
@@ -145,7 +146,7 @@ class ExtraOptions(msgspec.Struct, kw_only=True):
     settle: bool = True
     terminal: bool = False
     allow: Annotated[list[Line], Meta(max_length=MAX_ALLOWED)] = []
-    models: dict[Line, Annotated[str, Meta(pattern=r"^[^\s\x00-][^\s\x00]{0,199}\Z")]] = {}
+    models: dict[Line, Annotated[str, Meta(max_length=200, pattern=r"^[^\s\x00-][^\s\x00]*\Z")]] = {}
     """By profile."""
     reserve: Annotated[int, Meta(ge=0, le=99)] = 0
     overage: bool = False
@@ -200,7 +201,7 @@ class EarlierWork(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
     """What `run.upload` carries, as MessagePack."""
 
-    name: Annotated[str, Meta(pattern=r"^\w[\w-]{0,59}\Z")]
+    name: Annotated[str, Meta(max_length=60, pattern=r"^\w[\w-]*\Z")]
     project: Commit
     project_name: Line
     base: Commit
