@@ -256,8 +256,7 @@ def install_fake_harness(machine: Machine, name: str, source: str, reviewer: Pat
     on_turn = shlex.join([sys.executable, str(reviewer)])
     machine.install(
         name,
-        '[ "$1" = --help ] && exec echo "  --settings"\n'
-        '[ "$1" = --version ] && exec echo 99.0.0\n'
+        f'[ "$1" = --version ] && exec echo {headless.VERSIONS[name]}\n'
         f'case "$1" in -p | app-server) exec {sys.executable} {headless.__file__} {shlex.quote(on_turn)} "$@"; esac\n'
         f"export PYTHONPATH={source} STANDIN_OPTIONS={shlex.quote(f'--on-turn {shlex.quote(on_turn)}')}\n"
         f"{f'{on_turn} connect > /dev/null 2>&1 &' if connects else ''}\n"

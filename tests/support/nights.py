@@ -81,7 +81,7 @@ class Night:
                 return progress
 
         monkeypatch.setattr(attempts, "Agent", Agent)
-        monkeypatch.setattr(trials, "too_old", lambda _client: "")
+        monkeypatch.setattr(trials, "ask_version", lambda *_: "1.0.0")
         self.paths = resolve_paths({"FLEETTRIO_HOME": str(folder / "home")})
         repo = Repo.new(folder / "shop", README_md="shop", _gitignore="build/\n*.out\n")
         sh(

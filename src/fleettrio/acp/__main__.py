@@ -23,7 +23,9 @@ def main() -> None:
         assert isinstance(failure, Failure)
         emit("failed", problem=str(failure), outage=failure.outage)
     except* ConfigError as errors:
-        emit("failed", problem=str(first_of(errors)), outage=None)
+        error = first_of(errors)
+        assert isinstance(error, ConfigError)
+        emit("failed", problem="; ".join(filter(None, (str(error), error.hint))), outage=None)
     if os.getpgrp() == os.getpid():  # the daemon starts the adapter in a session of its own
         os.killpg(0, signal.SIGTERM)
 

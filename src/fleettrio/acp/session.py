@@ -7,9 +7,10 @@ import trio
 
 from fleettrio import __version__
 from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
+from fleettrio.acp.lines import record
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.acp.clients import EXTENSIONS, SESSION_EXTENSIONS, is_ordered
+from fleettrio.integrations.acp.clients import EXTENSIONS, SESSION_EXTENSIONS, check_version, is_ordered
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import AUTH_REQUIRED, FINAL_CODES, UNAVAILABLE_CODES, outage_of
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
@@ -49,8 +50,16 @@ class Session:
 
 
 async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Session:
-    """Continue the conversation `saved` if there is one and the program can, or else start one. Raises `Failure`."""
+    """Continue the conversation `saved` if there is one and the program can, or else start one.
+
+    Raises `Failure`, or `ConfigError` for a version that is not supported.
+    """
     hello = await _initialise(agent)
+    info = as_object(hello.get("agentInfo"))
+    name = str(info.get("name") or os.path.basename(command.argv[0]))
+    version = str(info.get("version") or "")
+    for warning in check_version(name, version):
+        record(f"[warning] {warning}")
     with trio.move_on_after(SESSION_S):
         try:
             try:
@@ -68,9 +77,6 @@ async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Se
             raise Failure(problem, outage_of(error.fields, str(error))) from None
         if not isinstance(opened.get("sessionId"), str):
             raise Failure("the program opened a session without an id")
-        info = as_object(hello.get("agentInfo"))
-        name = str(info.get("name") or os.path.basename(command.argv[0]))
-        version = str(info.get("version") or "")
         mode = await _select_mode(agent, opened, command.mode)
         model = str(_option(opened, "model").get("currentValue") or "")
         return Session(opened["sessionId"], name, mode, not_restored, version, _is_ordered(name, version), model)

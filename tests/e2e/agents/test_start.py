@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.testing.agents.headless import VERSIONS
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.user_terminal import FLEETTRIO, Workstation
@@ -183,7 +184,7 @@ def test_codex_starts_with_hooks_mcp_tools_and_no_shared_daemon(station: Worksta
 
 @pytest.mark.release
 def test_non_session_command_is_passed_through_without_attaching(station: Workstation) -> None:
-    assert station.host.ok("claude", "--", "--version").text == "claude 1.2.3\n"
+    assert station.host.ok("claude", "--", "--version").text == f"claude {VERSIONS['claude']}\n"
     assert station.agents() == {}
 
 
@@ -247,7 +248,8 @@ def test_agent_cannot_start_another_agent_and_is_pointed_to_spawn(station: Works
 @pytest.mark.parametrize("code", [0, 7])
 def test_detached_client_that_fails_while_starting_leaves_its_last_screen(station, code):
     listed = station.folder / "listed"
-    station.program("pi", f"#!/bin/sh\nuntil [ -e {listed} ]; do sleep 0.05; done; echo not a function; exit {code}\n")
+    start = '#!/bin/sh\n[ "$1" = --version ] && exec echo 1.12.0'
+    station.program("pi", f"{start}\nuntil [ -e {listed} ]; do sleep 0.05; done; echo not a function; exit {code}\n")
     with station.host.popen("pi", "--name", "p", "--detach", cwd=station.work) as process:
         station.wait_agent("p")
         listed.touch()

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.testing.agents.headless import VERSIONS
 from fleettrio.testing.agents.room import SOURCE
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
@@ -79,7 +80,8 @@ def test_agents_are_steered_as_the_guide_shows(desk):
     desk.env["START"] = "shop"
     client = f"PYTHONPATH={SOURCE} exec {sys.executable} -P {Path(__file__).with_name('steered.py')}"
     for name in ("claude", "codex"):
-        desk.install(name, f'[ "$1" = --help ] && exec echo "  --settings"\n{client} {name} --log ~/{name}.log "$@"')
+        version = f'[ "$1" = --version ] && exec echo {VERSIONS[name]}'
+        desk.install(name, f'{version}\n{client} {name} --log ~/{name}.log "$@"')
 
     def sent():
         return {each["preview"].split()[0]: each for each in report(desk, "inbox --sent")["messages"]}

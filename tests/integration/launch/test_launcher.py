@@ -48,6 +48,19 @@ async def test_agent_gets_its_exact_directory_environment_and_arguments(host: La
     await host.launcher.end(spec.spawn_id)
 
 
+@pytest.mark.parametrize("place", ["wrapper", "sandbox"])
+async def test_untested_version_is_refused_although_only_a_wrapper_finds_it(host: LaunchHost, place: str) -> None:
+    (host.work / "bin").mkdir()
+    os.rename(host.script("echo '3.0.0 (Claude Code)'"), host.work / "bin/claude")
+    prefix = ("env", f"PATH={host.work / 'bin'}")
+    profile = host.profile(*prefix, "claude", "--model", "m", harness="claude")
+    if place == "sandbox":
+        profile = host.profile("claude", harness="claude", sandbox=prefix)
+    with pytest.raises(LaunchError, match=r"claude 3\.0\.0 .*npm install"):
+        await start(host, profile)
+    assert await host.launcher.running() == {}
+
+
 async def test_environment_does_not_leak_to_the_next_agent(host: LaunchHost) -> None:
     script = host.script("env > $$.env; mv $$.env env.$1; exec sleep 600")
     first, _ = await start(host, host.profile(script, "1", env={"SECRET": "x"}), token="first")

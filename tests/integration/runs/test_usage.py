@@ -90,11 +90,10 @@ def test_each_start_gets_the_present_rights_and_the_prompt_names_them(night):
     assert ["only to this repository, /usr/share" in prompt for prompt in run.prompts] == [False, True]
 
 
-def test_a_client_that_is_too_old_works_in_its_terminal_and_the_start_says_so(night, monkeypatch):
+def test_the_start_says_that_the_version_of_a_client_in_a_terminal_is_unknown(night, monkeypatch):
     run = night(("touch a", DONE), profiles=("claude", "codex"))
-    monkeypatch.setattr(trials, "too_old", lambda client: "OLD" * (client == "claude"))
-    assert ["OLD" in agent.about for agent in run.finish().agents] == [True, False]
-    assert [bool(permit.journal) for permit in run.permits[:2]] == [False, True]
+    monkeypatch.setattr(trials, "ask_version", lambda client, *_: "0.177.4" if client == "codex" else "")
+    assert ["does not report its version" in agent.about for agent in run.finish().agents] == [True, False]
 
 
 def test_a_task_that_never_reaches_its_agent_uses_no_attempt(night):

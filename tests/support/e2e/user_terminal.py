@@ -14,18 +14,19 @@ from typing import Any, Self
 
 from fleettrio.client.connection import ConnectionLost, DaemonMissing
 from fleettrio.schema import AgentView
+from fleettrio.testing.agents.headless import VERSIONS
 from fleettrio.testing.agents.room import SOURCE, TmuxRoom
 from fleettrio.testing.hosts import COMMAND, Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 
 FLEETTRIO = shlex.join(COMMAND)
 _FAKE_HARNESS = f"""#!/bin/sh
-[ "$1" = --help ] && exec echo "  --no-daemon"
-[ "$1" = --version ] && exec echo "KIND 1.2.3"
+[ "$1" = --version ] && exec echo "KIND VERSION"
 export PYTHONPATH={SOURCE}
 exec {sys.executable} -m fleettrio.testing.agents.harness KIND --log "$STANDIN_LOGS/$$.jsonl" "$@"
 """
 _FAKE_OPENCODE = """#!/bin/sh
+[ "$1" = --version ] && exec echo "opencode v2.2.5"
 echo "opencode is here"
 while read -r line; do
   case $line in quit*) exit "${line#quit }";; esac
@@ -42,8 +43,8 @@ class Workstation:
         self.bin, self.logs, self.home, self.work = (self.folder / name for name in ("bin", "logs", "user", "work"))
         for folder in (self.bin, self.logs, self.home, self.work):
             folder.mkdir()
-        for kind in ("claude", "codex"):
-            self.program(kind, _FAKE_HARNESS.replace("KIND", kind))
+        for kind, version in VERSIONS.items():
+            self.program(kind, _FAKE_HARNESS.replace("KIND", kind).replace("VERSION", version))
         self.program("opencode", _FAKE_OPENCODE)
         # The fake agent runs prompt lines of the form `run COMMAND` in a shell, and ignores all other text.
         self.program("obey", "#!/bin/sh\nsed -n 's/^run //p' | sh 2>&1\n")

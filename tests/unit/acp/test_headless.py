@@ -14,17 +14,19 @@ from fleettrio.acp.headless.claude import Claude, Control
 from fleettrio.acp.headless.codex import Codex
 from fleettrio.acp.headless.supervisor import Supervisor
 from fleettrio.core.model.permit import Permit
+from fleettrio.errors import ConfigError
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.harnesses.headless import HEADLESS_SINCE
+from fleettrio.integrations.harnesses.headless import HEADLESS_CLIENTS
 from fleettrio.integrations.harnesses.journal import read_entries
 
 RESET = int(time.time()) + 86_400
 SUCCESS = {"type": "result", "subtype": "success", "is_error": False, "result": "Done."}
 CLAUDE = {
-    "initialize": {"account": {"subscriptionType": "Claude Max"}},
+    "initialize": {"account": {"subscriptionType": "Claude Max"}, "claude_code_version": "2.1.358"},
     "mcp_status": {"mcpServers": [{"name": "fleet", "status": "connected"}]},
 }
 CODEX = {
+    "initialize": {"userAgent": "fleettrio/0.177.4 (Linux)"},
     "account/read": {"account": {"type": "chatgpt", "planType": "plus"}},
     "thread/start": {"thread": {"id": "t"}},
     "model/list": {"data": [{"model": "known"}]},
@@ -190,9 +192,17 @@ def test_claude_is_denied_only_what_needs_a_person(converse, everything):
     assert len([entry for entry in done.entries if entry.denied]) == 4 * (not everything)
 
 
+@pytest.mark.parametrize(
+    ("client", "hello"), [("claude", {"claude_code_version": "3.0.0"}), ("codex", {"userAgent": "fleettrio/1.0.0 (x)"})]
+)
+def test_a_client_that_has_updated_itself_to_an_untested_version_gets_no_task(converse, client, hello):
+    with pytest.raises(ConfigError, match="not been tested"):
+        converse(client, replies={"initialize": hello})
+
+
 def test_a_driver_can_start_its_client_before_the_slowest_imports():
     modules = ", ".join(
-        f"fleettrio.acp.{name}" for name in ("__main__", *(f"headless.{each}" for each in HEADLESS_SINCE))
+        f"fleettrio.acp.{name}" for name in ("__main__", *(f"headless.{each}" for each in HEADLESS_CLIENTS))
     )
     loaded = subprocess.check_output([sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"], text=True)
     assert {"trio", "fleettrio.client", "fleettrio.config.settings"}.intersection(loaded.split()) == set()

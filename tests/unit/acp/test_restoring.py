@@ -5,6 +5,7 @@ import pytest
 from fleettrio.acp.connection import AgentError, Failure
 from fleettrio.acp.session import RETRY_DELAYS_S, open_session
 from fleettrio.config.paths import resolve_paths
+from fleettrio.errors import ConfigError
 from fleettrio.integrations.acp.command import AcpCommand
 
 ATTEMPTS = 1 + len(RETRY_DELAYS_S)
@@ -63,9 +64,9 @@ async def test_lasting_outage_keeps_the_conversation(autojump_clock, code):
 @pytest.mark.parametrize(
     ("info", "listed", "is_ordered"),
     [
-        ({"name": "OpenCode", "version": "1.20.0"}, "[]", True),
-        ({"name": "OpenCode", "version": "1.17.1"}, "[]", False),
-        ({"name": "OpenCode", "version": "local"}, "[]", False),
+        ({"name": "gemini-cli", "version": "0.74.1"}, "[]", True),
+        ({"name": "gemini-cli", "version": "0.60.0"}, "[]", False),
+        ({"name": "gemini-cli", "version": "local"}, "[]", False),
         ({"name": "other", "version": "9.0"}, '["program"]', False),
         ({"name": "other"}, '["other"]', True),
         (None, '["program"]', True),
@@ -78,3 +79,14 @@ async def test_only_a_tested_or_listed_program_counts_as_ordered(tmp_path, monke
     path.parent.mkdir(exist_ok=True)
     path.write_text(f"[clients]\nacp_ordered = {listed}\n")
     assert (await Program(info=info).open()).is_ordered == is_ordered
+
+
+@pytest.mark.parametrize(
+    ("name", "version"),
+    [("Copilot", "2.0.0"), ("qwen-code", "0.20.0"), ("gemini-cli", "1.0.0"), ("@agentclientprotocol/codex-acp", "3.0")],
+)
+async def test_known_program_of_an_unsupported_version_opens_no_session(name, version):
+    program = Program(info={"name": name, "version": version})
+    with pytest.raises(ConfigError, match=version):
+        await program.open()
+    assert program.calls == []

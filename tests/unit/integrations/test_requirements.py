@@ -1,11 +1,10 @@
-"""A client that is too old, or whose hooks are turned off, is refused or gets a warning before it starts."""
-
-import json
+"""A client of an unsupported version, or whose hooks are turned off, is refused or gets a warning before it starts."""
 
 import pytest
 
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
+from fleettrio.integrations.harnesses.requirements import Requirements
 
 OFF, ON = '{"disableAllHooks": true}', '{"disableAllHooks": false}'
 
@@ -90,12 +89,35 @@ def test_settings(check, harness, files, env, outcome):
 
 
 @pytest.mark.parametrize(
-    ("version", "outcome"),
-    [("0.87.1", "refused"), ("1.0.9", "refused"), ("1.1.0", "ok"), ("1.11.0", "ok"), ("?", "ok")],
+    ("harness", "version", "outcome"),
+    [
+        ("pi", "0.87.1", "too old"),
+        ("pi", "1.0.9", "too old"),
+        ("pi", "1.1.0", "ok"),
+        ("pi", "1.110.0", "ok"),
+        ("pi", "2.0.0-beta.1", "not been tested"),
+        ("pi", "10.0.0", "not been tested"),
+        ("pi", "", "does not report"),
+        ("pi", "local", "does not report"),
+        ("codex", "0.999.0", "ok"),
+        ("codex", "1.0.0", "not been tested"),
+    ],
 )
-def test_version_is_read_from_the_package(check, tmp_path, version, outcome):
-    manifest = json.dumps({"name": "@earendil-works/pi-coding-agent", "version": version})
-    assert check("pi", files={"pi/package.json": manifest, "pi/dist/cli.js": "", "bin/other": ""}) == "ok"
-    (tmp_path / "pi/dist/cli.js").chmod(0o755)
-    (tmp_path / "bin/pi").symlink_to("../pi/dist/cli.js")
-    assert check("pi") == outcome
+def test_versions(harness, version, outcome):
+    assert outcome in verdict(integration_of(harness).requirements, version)
+
+
+def verdict(requirements, version):
+    try:
+        return "".join(requirements.check_version("client", version)) or "ok"
+    except ConfigError as error:
+        return f"{error}; {error.hint}"
+
+
+def test_refusal_names_the_versions_and_how_to_install_one():
+    requirements = Requirements(package="new", version="2.2.0", newest_major=3, former_package="old")
+    assert verdict(requirements, "3.5.0") == "ok"
+    for version in ("1.19.6", "4.0.0"):
+        for part in (f"client {version}", "2.2.0 to 3.x", "npm install -g new@3"):
+            assert part in verdict(requirements, version)
+    assert "npm uninstall -g old" in verdict(requirements, "1.19.6")

@@ -8,7 +8,6 @@ from fleettrio.core.model.permit import Permit
 from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.claude.launch import unapproved_servers
-from fleettrio.integrations.harnesses.headless import too_old
 from fleettrio.integrations.harnesses.opencode.providers import has_provider, model_problem, model_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.transports.harness import load_harness
@@ -75,14 +74,6 @@ def test_opencode_uses_no_free_model_unless_it_was_chosen(tmp_path, file, conten
 def test_opencode_may_not_replace_a_given_model_or_fall_back_to_a_free_one(tmp_path, selected, given, is_refused):
     (tmp_path / "opencode.json").write_text('{"model": "a/b"}')
     assert bool(model_problem(selected, given, {"HOME": str(tmp_path)}, tmp_path)) == is_refused
-
-
-@pytest.mark.parametrize(("printed", "is_old"), [("2.1.99 (Claude Code)", True), ("2.10.0", False), ("", False)])
-def test_only_a_client_that_is_known_to_be_too_old_needs_its_terminal(tmp_path, monkeypatch, printed, is_old):
-    (tmp_path / "claude").write_text(f"#!/bin/sh\necho '{printed}'")
-    (tmp_path / "claude").chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    assert bool(too_old("claude")) == is_old
 
 
 @pytest.mark.parametrize(

@@ -107,6 +107,8 @@ class Claude(Driver):
 
     async def _open(self, saved: str) -> str:
         hello = await self._agent.call("initialize")
+        version = str(hello.get("claude_code_version", ""))
+        notes = self._supervisor.check_version(version)
         if hello.get("sandbox_enabled") and not self._supervisor.permit.everything:
             raise Failure(ENFORCED_SANDBOX)
         login = await self._select_login(as_object(hello.get("account")))
@@ -119,9 +121,9 @@ class Claude(Driver):
             await trio.sleep(0.1)
         if status != "connected":
             raise Failure(_NO_TOOLS.format(MCP_NAME, status))
-        program = f"Claude Code {hello.get('claude_code_version', '')}".strip()
+        program = f"Claude Code {version}".strip()
         model = as_object((await self._ask("get_settings")).get("applied")).get("model", "")
-        self._supervisor.introduce(program, model, *_project_notes(self._supervisor.session), login=login)
+        self._supervisor.introduce(program, model, *notes, *_project_notes(self._supervisor.session), login=login)
         self.session = self._conversation
         return program
 

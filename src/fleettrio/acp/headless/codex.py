@@ -57,13 +57,15 @@ class Codex(Driver):
 
     async def _open(self, saved: str) -> str:
         hello = await self._agent.call("initialize", clientInfo={"name": "fleettrio", "version": __version__})
+        version = str(hello.get("userAgent")).partition(" ")[0].partition("/")[2]
+        notes = self._supervisor.check_version(version)
         await self._agent.send(method="initialized")
         login = await self._agent.call("account/read")
         if login.get("requiresOpenaiAuth") and not login.get("account"):
             raise no_login("Codex", "codex login")
         account = as_object(login.get("account"))
         self._has_subscription = account.get("type") == "chatgpt"
-        notes = await self._check_model()
+        notes += await self._check_model()
         await self._read_quota()
         sandbox = sandbox_for(self._supervisor.session, await self._allowed_sandboxes())
         options = thread_options(self._supervisor.session, sandbox)
@@ -71,7 +73,7 @@ class Codex(Driver):
         opened = await self._agent.call("thread/resume" if saved else "thread/start", **options)
         _check_sandbox(sandbox, as_object(opened.get("sandbox")).get("type"))
         self._model = str(opened.get("model", ""))
-        program = f"Codex {str(hello.get('userAgent')).partition(' ')[0].partition('/')[2]}"
+        program = f"Codex {version}"
         logins = {"chatgpt": f"the login for ChatGPT {account.get('planType')}", "apiKey": METERED}
         used = logins.get(str(account.get("type")), f"the provider {opened.get('modelProvider')}")
         self._supervisor.introduce(program, self._model, *notes, login=used)

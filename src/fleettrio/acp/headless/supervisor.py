@@ -7,6 +7,7 @@ from pathlib import Path
 
 from fleettrio.acp.lines import record
 from fleettrio.integrations.acp.command import AcpCommand
+from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.confinement import confined, follow_logins, shares_login
 from fleettrio.integrations.harnesses.dialogs import describe
 from fleettrio.integrations.harnesses.journal import Entry, append_entry
@@ -31,6 +32,10 @@ class Supervisor:
             following = ([self._client], dict(os.environ), threading.Event())
             threading.Thread(target=follow_logins, args=following, daemon=True).start()
         return confined(self._client, (self._client, *arguments), self.session)
+
+    def check_version(self, version: str) -> list[str]:
+        """Return warnings, or raise `ConfigError`. A client may have updated itself since the agent was started."""
+        return integration_of(self._client).requirements.check_version(self._client, version)
 
     def introduce(self, program: str, model: str, *notes: str, login: str = "") -> None:
         """Record what the trial of an agent prints."""

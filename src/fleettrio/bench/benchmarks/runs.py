@@ -49,7 +49,7 @@ cwd = "/"
 runs = true
 """
 _CLIENT = f"""#!/bin/sh
-[ "$1" = --version ] && exec echo 99.0.0
+[ "$1" = --version ] && exec echo {headless.VERSIONS["claude"]}
 exec {shlex.join([sys.executable, "-IS", headless.__file__, f"{_WORK}; echo done"])} "$@"
 """
 """A stand-in for Claude Code, which the built-in profile drives."""

@@ -17,7 +17,7 @@ from fleettrio.boundary.kernel import REMEDY, describe_unenforced, host_abi, mis
 from fleettrio.cli.admin.config import broker_config_problems
 from fleettrio.cli.admin.managed_checks import check_managed_broker
 from fleettrio.cli.admin.service_checks import check_logout
-from fleettrio.cli.admin.setup import display_path
+from fleettrio.cli.admin.setup import display_path, version_warnings
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.store_support import require_store_support
@@ -142,7 +142,26 @@ def _check_password(file: pathlib.Path) -> Check:
 def _check_harnesses(env: Mapping[str, str], paths: Paths) -> list[Check]:
     """Check each harness that is installed or set up, and the fleettrio programs that harnesses run."""
     checks = [check for harness in HARNESSES for check in _check_harness(harness, env, paths)]
+    checks += [check for harness in HARNESSES for check in _check_version(harness, env, paths)]
     return [*checks, *_check_programs(env)] if checks else []
+
+
+def _check_version(harness: str, env: Mapping[str, str], paths: Paths) -> Iterator[Check]:
+    """Report an unsupported version. That is a failure only after a setup, when no command is there to refuse it."""
+    name = f"{harness} version"
+    try:
+        for warning in version_warnings(harness, env):
+            yield Check(name, ok=True, detail=warning, fix=f"make `{harness} --version` work", warning=True)
+    except ConfigError as problem:
+        is_set_up = harness in harnesses_with_setup() and _is_set_up(harness, env, paths)
+        yield Check(name, ok=not is_set_up, detail=str(problem), fix=problem.hint, warning=not is_set_up)
+
+
+def _is_set_up(harness: str, env: Mapping[str, str], paths: Paths) -> bool:
+    try:
+        return Setup(harness, env, UndoLog(paths)).is_installed()
+    except ConfigError:  # the harness's own check reports that
+        return False
 
 
 def _check_harness(harness: str, env: Mapping[str, str], paths: Paths) -> Iterator[Check]:

@@ -10,6 +10,7 @@ import shlex
 import shutil
 import sys
 import time
+from pathlib import Path
 
 import click
 import msgspec
@@ -30,6 +31,7 @@ from fleettrio.daemon.agents.launch.variables import MISSING, SETTINGS, Restored
 from fleettrio.errors import FAILED, ConfigError, FleetTrioError
 from fleettrio.integrations.acp.command import ACP
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
+from fleettrio.integrations.harnesses.versions import ask_version
 from fleettrio.schema import Empty
 from fleettrio.schema.relaunch import Candidate, Candidates, Relaunched, RelaunchReport, Respawn
 from fleettrio.schema.teams import RELAUNCH_S, Members, RelaunchOn, Team
@@ -232,7 +234,7 @@ def _record(agent: Candidate, records: LaunchRecords) -> LaunchRecord:
 
 
 def _environment(agent: Candidate, record: LaunchRecord, restored: dict[str, str]) -> dict[str, str]:
-    """Return the agent's environment, after checking that its directory and its program exist."""
+    """Return the agent's environment, after checking that its directory exists and its program is supported."""
     integration = integration_of(agent.harness)
     env = {name: value for name, value in restored.items() if name != TOKEN_VARIABLE}  # its pane identifies it
     paths = (record.env.get("PATH"), os.environ.get("PATH"))
@@ -242,6 +244,11 @@ def _environment(agent: Candidate, record: LaunchRecord, restored: dict[str, str
         raise LaunchError("cwd", f"its directory {agent.cwd} does not exist")
     if shutil.which(agent.harness, path=env["PATH"]) is None:
         raise LaunchError("command", f"{agent.harness} is not on PATH; install it: {integration.install}")
+    try:
+        version = ask_version(agent.harness, [agent.harness], env, Path(agent.cwd))
+        integration.requirements.check_version(agent.harness, version)  # a warning appears in its pane
+    except ConfigError as error:
+        raise LaunchError("command", f"{error}; {error.hint}") from error
     return env
 
 

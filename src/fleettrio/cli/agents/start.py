@@ -31,6 +31,7 @@ from fleettrio.daemon.agents.launch.variables import Variables
 from fleettrio.errors import NO_BROKER, ConfigError, FleetTrioError
 from fleettrio.integrations.harnesses import HARNESSES, integration_of
 from fleettrio.integrations.harnesses.launch import Launch, is_utility
+from fleettrio.integrations.harnesses.versions import ask_version
 from fleettrio.schema import Attach, Attached, Detach
 
 START_TIMEOUT_S = 60.0
@@ -84,7 +85,8 @@ def launch_command(harness: str) -> click.Command:
             if given := given_options(click.get_current_context()):
                 warn_ignored(", ".join(given), f"because these arguments do not start a {harness} session")
             _exec(program, Launch(arguments), {})
-        warnings = integration.requirements.check(program, arguments, os.environ, Path())
+        warnings = integration.requirements.check_version(harness, ask_version(harness, [program], os.environ, Path()))
+        warnings += integration.requirements.check(program, arguments, os.environ, Path())
         for warning in warnings:
             warn(warning)
         launch = integration.launch(program, arguments, os.environ)

@@ -11,8 +11,10 @@ from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio._util.versions import predates
 from fleettrio.core.model.outage import Outage
 from fleettrio.integrations.acp.errors import outage_in_retry
+from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import MCP_NAME
+from fleettrio.integrations.harnesses.requirements import Requirements
 from fleettrio.integrations.harnesses.stream_work import SUBTYPES
 
 _COPILOT_EVENTS = ["assistant.message_delta", "assistant.usage", "session.error", "session.info", "session.warning"]
@@ -24,8 +26,18 @@ _CLAUDE_RECORDS = [
 ]
 SESSION_EXTENSIONS = {"claudeCode": {"emitRawSDKMessages": _CLAUDE_RECORDS}, "mcpStartupAwaitTimeoutMs": 60_000}
 """The `_meta` of a session. It subscribes to the records of background work, and makes `codex-acp` load its tools."""
+_HARNESSES = {"Copilot": "copilot", "OpenCode": "opencode", "qwen-code": "qwen"}
+"""The harnesses that speak ACP, by the name that they report."""
+_CLAUDE_ADAPTER = "@agentclientprotocol/claude-agent-acp"
+_CODEX_ADAPTER = "@agentclientprotocol/codex-acp"
+_OTHER_PROGRAMS = {
+    _CLAUDE_ADAPTER: Requirements(package=_CLAUDE_ADAPTER, version="0.0.0"),
+    _CODEX_ADAPTER: Requirements(package=_CODEX_ADAPTER, version="2.0.0"),
+    "gemini-cli": Requirements(package="@google/gemini-cli", version="0.0.0"),
+}
+"""The tested major version of the other programs that have workarounds here."""
 _ORDERED_SINCE = {
-    "@agentclientprotocol/codex-acp": "2.13.0",  # drains its queue of notifications
+    _CODEX_ADAPTER: "2.13.0",  # drains its queue of notifications
     "Copilot": "1.0.102",  # responds after its `session.idle` event
     "OpenCode": "1.19.5",  # waits for `idle` in its event stream, which 1.17 did not
     "gemini-cli": "0.72.0",  # awaits each chunk
@@ -98,6 +110,15 @@ class SideChannel:
             self._echo = ""
             return True
         return self._is_reporting
+
+
+def check_version(name: str, version: str) -> list[str]:
+    """Return warnings for a known program, or raise `ConfigError` if its version is not supported."""
+    if harness := _HARNESSES.get(name):
+        return integration_of(harness).requirements.check_version(harness, version)
+    if requirements := _OTHER_PROGRAMS.get(name):
+        return requirements.check_version(name, version)
+    return []
 
 
 def is_ordered(name: str, version: str) -> bool:

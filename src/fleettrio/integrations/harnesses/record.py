@@ -29,7 +29,7 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
     utilities: frozenset[str]
     """The subcommands that start no session. They run unmodified and create no agent."""
     requirements: Requirements
-    """Its minimum version, and the switches that turn its hooks off."""
+    """Its supported versions, and the switches that turn its hooks off."""
     launch: Callable[[str, tuple[str, ...], Mapping[str, str]], Launch]
     """Plan a session from the executable and the user's arguments and environment. May raise `ConfigError`."""
     permit: Callable[[Launch, Unattended], Launch] | None
@@ -58,12 +58,10 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
 
     # Delivery
 
-    has_http_api: bool
-    """Whether the server that a hook reports is tried before the terminal, with the `http` transport."""
     fallback_transport: str | None
     """The transport to use while the screen is not recognised. It may be a plugin, whose target is the session id."""
     transport_variables: tuple[str, ...]
-    """The variables of the agent's environment that those transports need."""
+    """The variables of the agent's environment that this transport needs."""
 
     # MCP tools
 

@@ -1,13 +1,12 @@
-"""Find what would keep a client from running fleettrio's hooks, before it starts: its version, or a switch.
+"""Find what would keep a client from working with fleettrio: its version, or a switch that turns its hooks off.
 
-Nothing is run, because asking a client for its version can take seconds. Whatever cannot be read counts as in order.
+A version that is not known gets a warning. A settings file that cannot be read counts as having no switch.
 """
 
 import contextlib
 import itertools
 import json
 import re
-import shutil
 import string
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -42,8 +41,13 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
     """What a client needs in order to run the integration."""
 
     package: str = ""
-    """The npm package whose version must be at least `version`."""
+    """Its npm package."""
     version: str = ""
+    """The oldest version that is supported."""
+    newest_major: int = 0
+    """The newest major version that has been tested, if it is later than that of `version`."""
+    former_package: str = ""
+    """The npm package of earlier versions, which installs a command of the same name."""
     options: tuple[str, ...] = ()
     """Patterns for the options that turn hooks off, in which a space also stands for `=`."""
     variables: tuple[str, ...] = ()
@@ -51,28 +55,35 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
     only_warns: bool = False
     """Whether the client starts without hooks too, as it did in released versions. Messages are then typed."""
 
-    def check(self, program: str, arguments: tuple[str, ...], env: Mapping[str, str], cwd: Path | None) -> list[str]:
-        """Return warnings, or raise `ConfigError`. Without `cwd`, the client sees other files, so none is read."""
-        name = Path(program).name
-        found = self._installed(program, env) if cwd and self.version else ""
+    def check_version(self, client: str, found: str) -> list[str]:
+        """Return a warning if the version that was `found` is no number. Raise `ConfigError` if it is not supported."""
+        if not self.version:
+            return []
+        major = max(self.newest_major, int(self.version.partition(".")[0]))
+        supported = f"fleettrio supports {self.version} to {major}.x"
+        install = f"`npm install -g {self.package}@{major}`"
+        if not found[:1].isdecimal():
+            return [f"{client} does not report its version, and so may not work: {supported}"]
         if predates(found, self.version):
-            raise ConfigError(
-                [f"{name} {found} is too old: fleettrio needs {self.version} or later"],
-                hint=f"run `npm install -g {self.package}@latest`, which may need a newer Node.js",
-            )
+            if self.former_package:
+                install = f"`npm uninstall -g {self.former_package}` and then {install}"
+            hint = f"update it with its own installer, or with {install}"
+            raise ConfigError([f"{client} {found} is too old: {supported}"], hint=hint)
+        if not predates(found, str(major + 1)):
+            hint = f"upgrade fleettrio, or install a supported {client} with its own installer or with {install}"
+            raise ConfigError([f"{client} {found} is a major version that has not been tested: {supported}"], hint=hint)
+        return []
+
+    def check(self, program: str, arguments: tuple[str, ...], env: Mapping[str, str], cwd: Path | None) -> list[str]:
+        """Return a warning for each switch, or raise `ConfigError`.
+
+        Without `cwd`, the client sees other files, so none is read.
+        """
+        name = Path(program).name
         problems = [f"{name}: {switch} {_EFFECT}" for switch in self._switches(arguments, env, cwd)]
         if problems and not self.only_warns:
             raise ConfigError(problems, hint=f"remove that, or run plain `{name}`")
         return problems
-
-    def _installed(self, program: str, env: Mapping[str, str]) -> str:
-        if found := shutil.which(program, path=env.get("PATH")):
-            for folder in Path(found).resolve().parents[:3]:
-                with contextlib.suppress(OSError, ValueError):
-                    manifest = json.loads((folder / "package.json").read_bytes())
-                    if lookup(manifest, "name") == self.package:
-                        return str(manifest.get("version", ""))
-        return ""
 
     def _switches(self, arguments: tuple[str, ...], env: Mapping[str, str], cwd: Path | None) -> Iterator[str]:
         options = arguments[: arguments.index("--")] if "--" in arguments else arguments

@@ -1,10 +1,13 @@
 """Start each of a run's agents once, while the operator is there to learn which of them cannot work."""
 
+import os
 import time
+from pathlib import Path
 
 from fleettrio._util.answers import shorten
-from fleettrio.integrations.harnesses.headless import too_old
+from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.journal import read_entries
+from fleettrio.integrations.harnesses.versions import ask_version
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.runner.agents import AgentError
 from fleettrio.runs.runner.attempts import Slot
@@ -20,19 +23,15 @@ _MAX_TEXT = 2_000
 def try_agents(store: RunStore, slots: list[Slot]) -> Obstacle | None:
     """Store whether each agent is ready. Return an obstacle if none is."""
     store.enter("starting", "agents")
-    outdated = {profile: reason for profile in store.run().headless if (reason := too_old(profile))}
-    with store.editing_run() as run:
-        run.headless = [profile for profile in run.headless if profile not in outdated]
     problems = []
     for number, slot in enumerate(slots):
         if store.run().is_abandoned:
             break
         problem = _try_agent(store, number, slot)
-        reason = outdated.get(slot.profile, "")
         if problem:
-            _report(store, number, "left-out", "; ".join(filter(None, (reason, problem))))
+            _report(store, number, "left-out", problem)
         else:
-            _report(store, number, "ready", about=_about(store, slot, reason))
+            _report(store, number, "ready", about=_about(store, slot))
         problems.append(problem and f"{slot.name}: {store.run().agents[number].detail}")
     for slot in slots:  # only now, so that a profile's `max` applies
         slot.agent.end()
@@ -56,15 +55,21 @@ def _try_agent(store: RunStore, number: int, slot: Slot) -> str:
     return question and f"its question was not answered: {question}"
 
 
-def _about(store: RunStore, slot: Slot, outdated: str) -> str:
+def _about(store: RunStore, slot: Slot) -> str:
     run = store.run()
     entries, _ = read_entries(journal_of(store, slot.name))
     store_quota(store, entries)
     if entries or slot.profile not in run.builtin:
         return next((entry.about for entry in entries if entry.about), "")
-    client = outdated or f"{slot.profile} works in a terminal"
     model = run.extra.models.get(slot.profile, "as it is set")
-    return f"{client}, model {model}"
+    return "; ".join([f"{slot.profile} works in a terminal, model {model}", *_version_warnings(slot.profile)])
+
+
+def _version_warnings(client: str) -> list[str]:
+    """Repeat for the operator what the daemon has only logged. It has refused a version that is not supported."""
+    if ask_version(client, [client], os.environ, Path("/")):
+        return []
+    return integration_of(client).requirements.check_version(client, "")
 
 
 def _report(store: RunStore, number: int, state: str, detail: str = "", about: str = "") -> None:

@@ -10,10 +10,12 @@ import subprocess
 import sys
 import uuid
 
-__all__ = ("TOKENS",)
+__all__ = ("TOKENS", "VERSIONS")
 
 TOKENS = (1_200, 80)
 """The input and output tokens of each turn."""
+VERSIONS = {"claude": "2.1.358", "codex": "0.177.4"}
+"""The versions that the fakes imitate."""
 
 
 def write(**record: object) -> None:
@@ -28,9 +30,9 @@ def answer_to(prompt: str) -> str:
 def claude(message: object) -> None:
     match message:
         case {"type": "control_request", "request_id": number, "request": {"subtype": str(subtype)}}:
-            hello = {"account": {"tokenSource": "CLAUDE_CODE_OAUTH_TOKEN"}, "claude_code_version": "2.1.358"}
+            account = {"tokenSource": "CLAUDE_CODE_OAUTH_TOKEN"}
             results = {
-                "initialize": hello,
+                "initialize": {"account": account, "claude_code_version": VERSIONS["claude"]},
                 "mcp_status": {"mcpServers": [{"name": "fleet", "status": "connected"}]},
                 "get_settings": {"applied": {"model": "claude-sonnet-5-6"}},
             }
@@ -57,7 +59,7 @@ def claude_turn(answer: str) -> None:
 
 def codex(message: object, turns: list[str] = []) -> None:  # noqa: B006 - it counts them
     results = {
-        "initialize": {"userAgent": "fleettrio/0.177.4 (Linux)"},
+        "initialize": {"userAgent": f"fleettrio/{VERSIONS['codex']} (Linux)"},
         "account/read": {"account": None, "requiresOpenaiAuth": False},
         "thread/start": {"thread": {"id": "t"}, "model": "gpt-6"},
     }

@@ -22,6 +22,7 @@ programs = ["murmur"]
 composer = '^murmur> (?P<draft>.*)$'
 """
 PROGRAM = """#!/bin/sh
+[ "$1" = --version ] && exec echo 1.0.0
 echo "started with $3"
 while read -r line; do
   echo '{"chat": "chat-1", "said": "'"$line"'", "log": "'"$HOME"'/events.jsonl"}' | sh -c "$2"

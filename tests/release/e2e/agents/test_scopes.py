@@ -77,7 +77,7 @@ def test_agents_outlive_the_daemon_and_a_logout(desk, systemd, lingers):
 
 
 def test_agent_started_from_the_command_line_outlives_a_logout(desk, systemd):
-    systemd.program("opencode", "#!/bin/sh\necho up\nexec sleep 600\n")
+    systemd.program("opencode", '#!/bin/sh\n[ "$1" = --version ] && exec echo 2.2.5\necho up\nexec sleep 600\n')
     desk.ok("opencode", "--detach", "--name", "a")
     pid = desk.agent("a@desk").pid
     assert unit_of(status_of(pid).ppid) == SESSION

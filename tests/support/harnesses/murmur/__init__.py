@@ -44,7 +44,7 @@ INTEGRATION = Integration(
     install="pip install murmur",
     example="--quiet",
     utilities=frozenset({"login"}),
-    requirements=Requirements(),
+    requirements=Requirements(package="murmur", version="1.0.0"),
     launch=lambda _program, arguments, _env: Launch(("--hook", hook_command("murmur"), *arguments)),
     permit=None,
     resume=Resume(arguments=("--chat",), flags=frozenset({"--quiet"})),

@@ -21,9 +21,9 @@ def checks(cli: Cli) -> dict[str, schema.Check]:
     return {check.name: check for check in report.checks}
 
 
-def install(folder: pathlib.Path, harness: str) -> None:
+def install(folder: pathlib.Path, harness: str, version: str = "") -> None:
     program = folder / "bin" / harness
-    program.write_text("#!/bin/sh\n", "utf-8")
+    program.write_text(f"#!/bin/sh\necho {version}\n", "utf-8")
     program.chmod(0o755)
 
 
@@ -36,6 +36,33 @@ def test_installed_harness_passes_without_setup(cli: Cli, folder: pathlib.Path) 
     found = checks(cli)["claude"]
     assert found.ok
     assert "fleettrio setup claude" in found.detail
+
+
+def test_untested_version_is_not_set_up(cli: Cli, folder: pathlib.Path) -> None:
+    install(folder, "claude", "3.0.0")
+    done = cli("setup", "claude", "--yes")
+    assert (done.code != 0, "claude 3.0.0" in done.err) == (True, True)
+    assert not (folder / ".claude").exists()
+    found = checks(cli)["claude version"]
+    assert (found.ok, found.warning) == (True, True)
+
+
+def test_update_to_an_untested_version_fails_until_the_setup_is_undone(cli: Cli, folder: pathlib.Path) -> None:
+    install(folder, "claude", "2.1.361")
+    cli("setup", "claude", "--yes")
+    assert "claude version" not in checks(cli)
+    install(folder, "claude", "3.0.0")
+    found = checks(cli)["claude version"]
+    assert (found.ok, "3.0.0" in found.detail, "npm install" in found.fix) == (False, True, True)
+    assert cli("setup", "claude", "--undo", "--yes").code == 0
+    assert checks(cli)["claude version"].ok
+
+
+def test_unknown_version_gets_a_warning(cli: Cli, folder: pathlib.Path) -> None:
+    install(folder, "claude")
+    done = cli("setup", "claude", "--yes")
+    assert (done.code, "does not report its version" in done.err) == (0, True)
+    assert checks(cli)["claude version"].warning
 
 
 def test_complete_setup_passes(cli: Cli, folder: pathlib.Path) -> None:

@@ -42,6 +42,7 @@ from fleettrio.integrations.acp.command import ACP, AcpCommand
 from fleettrio.integrations.harnesses import find_integration
 from fleettrio.integrations.harnesses.confinement import confined
 from fleettrio.integrations.harnesses.unattended import Unattended
+from fleettrio.integrations.harnesses.versions import ask_version
 from fleettrio.panes.processes import Process, end_process, process_of
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_program import attach_line
@@ -52,6 +53,7 @@ from fleettrio.wire.bodies import StartPoint
 
 LAST_LINES = 12
 """Number of screen lines included in the error when an agent does not become ready."""
+_TERMINALS = ("tmux", "herdr")
 
 log = get_logger("launch")
 
@@ -184,6 +186,7 @@ class Launcher:
         worktree = find_worktree(Path(before.worktree), folder) if before.worktree else None
         await self._check(spec, folder)
         if dry_run:
+            await trio.to_thread.run_sync(self._check_version, spec, folder, worktree)
             return before
         await self.terminate(spec.spawn_id, before)  # its pane may remain
         return await self._start(spec, folder, worktree)
@@ -204,11 +207,36 @@ class Launcher:
         profile = msgspec.structs.replace(profile, command=(*profile.command[:after], *continuing, *kept))
         return msgspec.structs.replace(spec, profile=profile), bool(continuing)
 
+    def _check_version(self, spec: LaunchSpec, cwd: Path, worktree: Worktree | None) -> None:
+        """Refuse a client whose version is not supported. An ACP program reports its own when it starts. Blocks."""
+        profile, integration = spec.profile, find_integration(spec.profile.harness)
+        if integration is None or profile.runtime not in _TERMINALS:
+            return
+        try:
+            warnings = integration.requirements.check_version(profile.harness, self._version(spec, cwd, worktree))
+        except ConfigError as error:
+            raise LaunchError("command", f"{error}; {error.hint}") from error
+        for problem in warnings:
+            log.warning("starting a client of unknown version", agent=spec.name, problem=problem)
+
+    def _version(self, spec: LaunchSpec, cwd: Path, worktree: Worktree | None) -> str:
+        """Ask the client through the profile's wrapper and sandbox, which decide what is run. Blocks."""
+        if not (after := _first_argument(spec.profile)):
+            return ""
+        bare = msgspec.structs.replace(spec.profile, command=spec.profile.command[:after])
+        try:
+            command = agent_command(bare, cwd, worktree, self._paths, self._env)
+        except OSError:
+            return ""  # the start reports that
+        # This runs outside the boundary of a run, so the files of its checkout must not steer a shim or a wrapper.
+        folder = Path("/") if spec.permit else cwd
+        return ask_version(bare.harness, command, without_secrets(self._environment(spec)), folder)
+
     def _with_hooks(self, spec: LaunchSpec, cwd: Path) -> LaunchSpec:
         """Add what `fleettrio HARNESS` adds. Blocks briefly."""
         profile, integration = spec.profile, find_integration(spec.profile.harness)
         after = _first_argument(profile)
-        if integration is None or not after or profile.runtime not in ("tmux", "herdr"):
+        if integration is None or not after or profile.runtime not in _TERMINALS:
             return spec
         program, arguments, env = profile.command[after - 1], profile.command[after:], self._environment(spec)
         try:
@@ -238,6 +266,7 @@ class Launcher:
             raise LaunchError("command", f"port {profile.port} is already in use by another program")
 
     async def _start(self, spec: LaunchSpec, folder: Path, created: Worktree | None) -> Launched:
+        await trio.to_thread.run_sync(self._check_version, spec, created.cwd if created else folder, created)
         if spec.permit and spec.permit.journal:
             return _headless(spec.profile, spec.permit, checkout_of(folder, self._paths) or folder, folder)
         spec = await trio.to_thread.run_sync(self._with_hooks, spec, created.cwd if created else folder)

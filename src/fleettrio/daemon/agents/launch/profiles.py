@@ -9,7 +9,7 @@ from fleettrio.core.model.rows import Spawnable
 from fleettrio.daemon.agents.launch.errors import LaunchError
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import DEFAULT_HARNESSES, HARNESSES
-from fleettrio.integrations.harnesses.headless import HEADLESS_SINCE, would_use_free_model
+from fleettrio.integrations.harnesses.headless import HEADLESS_CLIENTS, would_use_free_model
 from fleettrio.runs.model.records import RunError
 from fleettrio.schema.runs import RunProfile
 from fleettrio.transports.conversations import at_spawn
@@ -99,7 +99,7 @@ class Profiles:
 
     def _run_profile(self, profile: Profile, *, only_verifies: bool) -> RunProfile:
         is_builtin = self.is_builtin(profile.name)
-        is_headless = is_builtin and profile.name in HEADLESS_SINCE
+        is_headless = is_builtin and profile.name in HEADLESS_CLIENTS
         is_stateless = profile.runtime == "process"
         return RunProfile(profile.name, is_builtin, bool(profile.sandbox), is_stateless, is_headless, only_verifies)
 

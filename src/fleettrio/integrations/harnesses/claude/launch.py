@@ -50,6 +50,8 @@ RESUME = Resume(
     is_saved=is_saved,
 )
 REQUIREMENTS = Requirements(
+    package="@anthropic-ai/claude-code",
+    version="2.1.332",
     options=("--bare", "--safe-mode"),
     variables=("CLAUDE_CODE_SIMPLE", "CLAUDE_CODE_SAFE_MODE"),
     settings=(Setting("disableAllHooks", True, SETTINGS), Setting("allowManagedHooksOnly", True, MANAGED)),

@@ -1,6 +1,5 @@
 """The command line that starts Codex as an agent."""
 
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -44,12 +43,13 @@ RESUME = Resume(
     files=("$CODEX_HOME/config.toml", "$HOME/.codex/config.toml", ".codex/config.toml"),
     is_saved=_is_saved,
 )
-_HELP_S = 15.0
 NO_SANDBOX, _APPROVALS = "danger-full-access", "on-request"
 """Its own sandbox cannot start inside the boundary. With the policy `never`, it would reject `rm -f`."""
 _POLICY = "/etc/codex/requirements.toml"
 _SETTINGS = ("/etc/codex/config.toml", "$CODEX_HOME/config.toml|$HOME/.codex/config.toml", ".codex/config.toml")
 REQUIREMENTS = Requirements(
+    package="@openai/codex",
+    version="0.171.0",
     options=("--disable hooks", r"(-c|--config) features\.hooks\s*=\s*false"),
     settings=(
         Setting("features.hooks", False, _SETTINGS),
@@ -59,23 +59,14 @@ REQUIREMENTS = Requirements(
 )
 
 
-def launch(program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:
+def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:
     first = arguments[0] if arguments else ""
     # Without --no-daemon, a shared server starts the hooks and tools, with the identity of its first session.
     is_headless = first in ("exec", "e", "review")
-    no_daemon = () if is_headless or not _supports(program, "--no-daemon") else ("--no-daemon",)
+    no_daemon = () if is_headless else ("--no-daemon",)
     overrides = [arg for value in configuration.overrides(required=True) for arg in ("-c", value)]
     is_resumed = first == "resume" and len(arguments) > 1 and UUID.fullmatch(arguments[1])
     return Launch((*no_daemon, *overrides, *arguments), session=arguments[1] if is_resumed else "")
-
-
-def _supports(program: str, option: str) -> bool:
-    """Return whether the program's help mentions `option`. An older version would refuse to start with it."""
-    try:
-        done = subprocess.run([program, "--help"], capture_output=True, timeout=_HELP_S, check=False)
-    except OSError, subprocess.TimeoutExpired:
-        return False
-    return option.encode() in done.stdout
 
 
 def permit(plan: Launch, session: Unattended) -> Launch:

@@ -47,7 +47,11 @@ _SETTINGS = (
     ".github/copilot/settings.json",
     ".github/copilot/settings.local.json",
 )
-REQUIREMENTS = Requirements(settings=(Setting("disableAllHooks", True, _SETTINGS),))
+REQUIREMENTS = Requirements(
+    package="@github/copilot",
+    version="1.0.102",
+    settings=(Setting("disableAllHooks", True, _SETTINGS),),
+)
 
 
 def launch(_program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) -> Launch:

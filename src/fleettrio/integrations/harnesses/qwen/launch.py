@@ -47,6 +47,8 @@ _SETTINGS = (
     "$QWEN_CODE_SYSTEM_SETTINGS_PATH|/etc/qwen-code/settings.json",
 )
 REQUIREMENTS = Requirements(
+    package="@qwen-code/qwen-code",
+    version="0.24.4",
     options=("--bare", "--safe-mode"),
     variables=("QWEN_CODE_SIMPLE", "QWEN_CODE_SAFE_MODE"),
     settings=(Setting("disableAllHooks", True, _SETTINGS),),
