@@ -167,32 +167,48 @@ def test_finished_run_in_a_released_backup_is_whole(released, tmp_path):
         assert changed(repo, "main", "run/tasks/all") == ["a"]
 
 
-@each_of("0.6")  # the last release that read these files otherwise
+STEPS = "## Task 1: A DONE\n\nDO: true\n\n## Task 2: B\n\n{}\n\n- [ ] DO: true\n"
+FAILING = "DO: reply --failed; exit"
+READ_OTHERWISE = {
+    "0.6": {
+        "notes.md": ("## Now\n- [ ] DO: true\n## Notes\n- DO: :\n", None),
+        "marks.md": (STEPS.format("") + "## Checklist\n\n- [ ] DO: true\n", None),
+        "bullets.md": ("## Now\n- DO: true\n## Later\n- DO: :\n", "--as-list"),
+        "quoted.md": (STEPS.format("<pre>\n## Task 9\n</pre>"), "--new"),
+    },
+    "0.7": {
+        "ticked.md": ("1. - [x] DO: true\n2. - [ ] DO: :\n", None),
+        "numbers.md": (f"1. DO: true\n2. {FAILING}\n", "--as-list"),
+        "prose.md": ("## Phase 1\n- [ ] DO: true\n## Phase 2\n- [ ] DO: :\n## Phase 3\nDO: true", "--new"),
+    },
+}
+"""For each release, the files that it read otherwise, each with the remedy if its run cannot keep its tasks."""
+
+
+@each_of(pytest.param("0.6", marks=pytest.mark.release), "0.7")
 def test_the_same_file_keeps_the_tasks_of_a_stored_run_or_is_refused(released, current, tmp_path):
-    steps = "## Task 1: A DONE\n\nDO: true\n\n## Task 2: B\n\n{}\n\n- [ ] DO: true\n"
-    kept = {
-        "notes": "## Now\n- [ ] DO: true\n## Notes\n- DO: :\n",
-        "marks": steps.format("") + "## Checklist\n\n- [ ] DO: true\n",
-    }
-    refused = {
-        "bullets": "## Now\n- DO: true\n## Later\n- DO: :\n",
-        "quoted": steps.format("<pre>\n## Task 9\n</pre>"),
-    }
+    files = READ_OTHERWISE[version_of(released).removesuffix(".0")]
     repo = new_project(tmp_path)
     with Fleet(None, "desk", more=PROFILE, env={"PYTHONPATH": str(released)}) as fleet:
         host = fleet["desk"]
 
-        def give(name):
-            return host.cli("run", str(tmp_path / f"{name}.md"), "--with", "scripted", "--json", cwd=repo.folder)
+        def give(name, *options):
+            return host.cli("run", str(tmp_path / name), "--with", "scripted", "--json", *options, cwd=repo.folder)
+
+        def tasks_of(done):
+            return [(task["title"], task["after"]) for task in json.loads(done.out)["tasks"]]
 
         stored = {}
-        for name, text in (kept | refused).items():
-            (tmp_path / f"{name}.md").write_text(text)
-            stored[name] = [task["title"] for task in json.loads(give(name).out)["tasks"]]
+        for name, (text, _) in files.items():
+            (tmp_path / name).write_text(text)
+            # A task takes a new order only while it is not at work.
+            stored[name] = tasks_of(give(name, *(("--wait", "--attempts", "1") if FAILING in text else ())))
         restart_with(host, current)
-        for name in kept:
-            report = json.loads(give(name).out)
-            assert ([task["title"] for task in report["tasks"]], report["dropped"]) == (stored[name], [])
-        for name, remedy in zip(refused, ("--as-list", "--new"), strict=True):
+        for name, (_, remedy) in files.items():
             done = give(name)
-            assert (done.code, remedy in done.err.rpartition("hint:")[2]) == (FAILED, True), done
+            if remedy:
+                assert (done.code, remedy in done.err.rpartition("hint:")[2]) == (FAILED, True), done
+            if remedy == "--as-list":
+                done = give(name, remedy)
+            if remedy != "--new":
+                assert (tasks_of(done), json.loads(done.out)["dropped"]) == (stored[name], []), done

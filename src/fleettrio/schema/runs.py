@@ -612,6 +612,8 @@ class RunResults(msgspec.Struct, kw_only=True):
     """The keys of the items that earlier runs had done."""
     parts: list[Part]
     """Each comes after those that it builds on."""
+    reader: int = 0
+    """The version of the rules by which its file was read."""
     next: int = 0
 
 

@@ -224,6 +224,33 @@ def test_a_plan_does_not_repeat_the_work_of_its_list_or_the_converse(project):
     assert project.run("y", name="rest", format="list", new=True).is_new
 
 
+def age(project):
+    """Make the run one that an earlier release has read."""
+    with project.store.editing_run() as run:
+        run.reader -= 1
+
+
+@pytest.mark.parametrize("plan", ["a b:a", "a b:a c:a d", "a x:a c:x", "a b c"], ids=["drop", "add", "key", "order"])
+def test_an_update_keeps_the_tasks_that_an_earlier_release_has_read_or_is_refused(project, plan):
+    stored = "a b:a c:a"
+    first = project.run(stored)
+    age(project)
+    assert (project.run(plan), project.plan()) == ("other-reading", stored)
+    assert [task.state for task in project.store.tasks()] == ["queued", "waiting", "waiting"]
+    project.finish(a="failed")
+    again = project.run(stored, rerun_failed=True)
+    assert (again.id, again.repeated, project.plan()) == (first.id, [1], stored)
+
+
+def test_the_next_night_does_not_repeat_what_an_earlier_release_has_read_with_another_key(project):
+    project.run("a b")
+    age(project)
+    project.finish("a", a="touch a", b="failed")
+    project.sh("git merge -q all")
+    assert project.run("x b") == "other-reading"
+    assert (project.run("a b c").name, project.plan()) == ("tasks-2", "b c")
+
+
 def test_a_plans_place_gives_its_name_and_path(project, tmp_path):
     top = project.repo.folder
     names = {

@@ -3,12 +3,16 @@
 A task's key depends on how its file was read, and so can the run's name.
 """
 
+from fleettrio._util.phrases import counted
 from fleettrio.runs.host.edits import NEW_RUN
 from fleettrio.runs.host.store import RunStore
+from fleettrio.runs.model.graph import Graph
 from fleettrio.runs.model.records import UNFINISHED, Run, RunError
-from fleettrio.runs.reading.task_file import CONTEXT, Item
+from fleettrio.runs.wording.status import task_list
 from fleettrio.schema.runs import RunRequest
 
+READER = 2
+"""The version of the rules of reading. Raise it in a release that gives any file other tasks, keys or order."""
 _REASON = "other-reading"
 
 
@@ -20,17 +24,40 @@ def format_of(read: Run | RunRequest) -> str:
 def other_reading(store: RunStore, request: RunRequest) -> RunError | None:
     """Return the error for an update whose file was not read as the run's was."""
     run = store.run()
-    is_ordered = any(node.after for node in store.graph() if not (node.is_own or node.continues))
+    is_ordered = _is_ordered(store.graph())
     has_order = is_ordered or any(task.after for task in request.tasks)
     if format_of(run) != format_of(request) or (run.format != request.format and has_order):
         return _other_format(run, request, is_flat=not run.format or (run.format == "list" and not is_ordered))
     if run.in_order != request.in_order:
         text = f"the run {run.name} was started {'with' if run.in_order else 'without'} --in-order"
         return RunError(_REASON, text, f"{'add' if run.in_order else 'omit'} --in-order to update it, or {NEW_RUN}")
-    if not run.reader and (n := _cut_elsewhere(store, request)):
-        text = f"an earlier release started the run {run.name}, and its task {n} is now read as part of other text"
-        return RunError(_REASON, text, f"change that run with `fleettrio review`, or {NEW_RUN}")
     return None
+
+
+def check_tasks_kept(run: Run, before: Graph, after: Graph) -> None:
+    """Refuse an update that has changed the tasks of a run which an earlier release has read.
+
+    A run does not keep its file, so an edit cannot be told from another reading of the same text.
+    """
+    if run.reader == READER:
+        return
+    kept = [node for node in after if node.n in before]
+    added = {node.n for node in after if node.n not in before}
+    dropped = {node.n for node in kept if node.dropped_by != before[node.n].dropped_by}
+    reordered = {node.n for node in kept if set(node.after) != set(before[node.n].after)}
+    hint = f"change that run with `fleettrio review`, put new tasks in another file, or {NEW_RUN}"
+    if dropped:
+        change = f"drop or restore {task_list(dropped)}"
+    elif added:
+        change = f"add {counted(len(added), 'task')}"
+    elif reordered:
+        change = f"reorder {task_list(reordered)}"
+        if format_of(run) == "list" and not _is_ordered(before):
+            hint = f"add --as-list to keep its tasks independent, or {NEW_RUN}"
+    else:
+        return
+    text = f"an earlier release started the run {run.name}, and the file as it is read now would {change}"
+    raise RunError(_REASON, text, hint)
 
 
 def check_not_repeated(store: RunStore, request: RunRequest) -> None:
@@ -44,17 +71,8 @@ def check_not_repeated(store: RunStore, request: RunRequest) -> None:
         raise RunError(_REASON, text, f"add --as-list to continue that run, or {NEW_RUN} that reads it as a plan")
 
 
-def _cut_elsewhere(store: RunStore, request: RunRequest) -> int:
-    """Return the number of a task that an update would drop, although the file still has all its lines, or 0."""
-    listed = {"", *request.ticked, *(task.key for task in request.tasks)}
-    lines = {Item(0, line).words for line in {line for task in request.tasks for line in task.text.split("\n")}}
-    for task in store.tasks():
-        if not task.is_listed:
-            continue
-        own = (Item(0, line).words for line in task.text.partition(CONTEXT)[0].split("\n"))
-        if task.key not in listed and not (task.dropped_by or task.continues) and lines.issuperset(filter(None, own)):
-            return task.n
-    return 0
+def _is_ordered(graph: Graph) -> bool:
+    return any(node.after for node in graph if not (node.is_own or node.continues))
 
 
 def _open_keys(store: RunStore) -> set[str]:

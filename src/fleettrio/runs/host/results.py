@@ -43,6 +43,7 @@ def page(store: RunStore, host: str, first: int, room: int) -> RunResults:
             head=run.head,
             omitted=run.done_before if first <= 1 else [],
             parts=[],
+            reader=run.reader,
         )
         room -= len(msgspec.msgpack.encode(results)) + 16
         for at, part in itertools.islice(enumerate(_parts(store, judgement), 1), max(first - 1, 0), None):

@@ -17,7 +17,7 @@ from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, stop
 from fleettrio.runs.host.linking import add_tasks
 from fleettrio.runs.host.ownership import Listing, other_origin, refusal
-from fleettrio.runs.host.readings import check_not_repeated, format_of, other_reading
+from fleettrio.runs.host.readings import READER, check_not_repeated, format_of, other_reading
 from fleettrio.runs.host.store import RunStore, stored_runs
 from fleettrio.runs.host.updates import extra_options, update
 from fleettrio.runs.host.upkeep import damage_of
@@ -96,7 +96,7 @@ def _new_run(request: RunRequest, profiles: Sequence[RunProfile], host: str, run
         plan=request.plan,
         format=request.format,
         in_order=request.in_order,
-        reader=1,
+        reader=READER,
         list_keys=request.list_keys,
         cwd=request.cwd,
         has_default_agents=not request.profiles,

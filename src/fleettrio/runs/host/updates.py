@@ -2,6 +2,7 @@
 
 import msgspec
 
+from fleettrio.config.decoding import describe_error
 from fleettrio.errors import USAGE
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host.boundary import check_paths
@@ -9,6 +10,7 @@ from fleettrio.runs.host.carried_gaps import adopt_gaps
 from fleettrio.runs.host.continuing import carry_over
 from fleettrio.runs.host.edits import NEW_RUN, is_being_cancelled, leave_out, reopen
 from fleettrio.runs.host.linking import add_tasks, has_used_order
+from fleettrio.runs.host.readings import check_tasks_kept
 from fleettrio.runs.host.store import RunStore
 from fleettrio.runs.host.verdicts import renew
 from fleettrio.runs.model import follow_ups, states
@@ -31,7 +33,9 @@ def extra_options(stored: ExtraOptions, request: RunRequest) -> ExtraOptions:
     try:
         return msgspec.convert(values | request.extra, ExtraOptions)
     except msgspec.ValidationError as error:
-        raise RunError("usage", f"an option of the run is invalid: {error}", "correct it", USAGE) from None
+        raise RunError(
+            "usage", f"an option of the run is invalid: {describe_error(error)}", "correct it", USAGE
+        ) from None
 
 
 def update(store: RunStore, request: RunRequest) -> StartedRun:
@@ -48,7 +52,8 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         raise RunError("other-options", f"the run {run.name} has another {differing[0]}", f"omit that, or {NEW_RUN}")
     result = StartedRun(id=run.id, name=run.name, is_new=False)
     with store.editing_run() as run:
-        request = carry_over(run, request, {node.key for node in store.graph()})
+        before = store.graph()
+        request = carry_over(run, request, {node.key for node in before})
         settled, verified = run.extra.settle, run.extra.verify
         unchanged = {"setup", "check", "base_check", *request.omitted}
         kept = {name: value for name, value in msgspec.structs.asdict(run.options).items() if name in unchanged}
@@ -61,6 +66,7 @@ def update(store: RunStore, request: RunRequest) -> StartedRun:
         blocked = store.numbers("blocked")
         _update_tasks(store, run, request, result)
         added = add_tasks(store, request)
+        check_tasks_kept(run, before, store.graph())
         adopt_gaps(store, request, added)
         result.added += added
         if not (result.added or result.dropped or result.repeated):  # a new order alone may have freed them

@@ -4,13 +4,14 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from fleettrio._util.phrases import counted
+from fleettrio._util.phrases import counted, name_list
 from fleettrio._util.transfers import Call
 from fleettrio.client.errors import CallFailed
 from fleettrio.errors import USAGE
 from fleettrio.git.scratch_repository import ScratchRepository
 from fleettrio.runs.host.continuing import remaining
 from fleettrio.runs.host.edits import NEW_RUN
+from fleettrio.runs.host.readings import READER
 from fleettrio.runs.laptop.finding import KnownRun, forget, known_runs
 from fleettrio.runs.laptop.progress import Progress, progress_since, report_merged
 from fleettrio.runs.laptop.results import fetch_results, load_results, local_name, recorded_results
@@ -25,6 +26,7 @@ from fleettrio.schema.runs import EarlierWork, RunResults
 
 _FOR_A_RUN = ("allow", "read", "write", "models", "reserve", "overage", "settle")
 """With these, a command is meant for the run that has its tasks, even after HEAD has moved."""
+_TICK_MERGED = f"tick or remove the tasks that you have merged, and {NEW_RUN}"
 _NOTES = {
     "unchanged": "changed nothing; to have such a task done, reword it",
     "reverted": "HEAD no longer has that work, so it is done again",
@@ -96,6 +98,7 @@ def continuation(repo: ScratchRepository, plan: RunPlan) -> Continuation:
     progress = Progress(repo, (run for run in runs if run is not updated), keys | newest)
     if runs and not plan.new:
         _check_reading(runs[-1], progress, plan)
+        _check_reader(runs, progress, tasks)
     earlier = EarlierWork(runs=[run.summary.id for run in runs])
     if last and not updated and (error := _refusal(last, progress, keys)):
         if not _only_changes_run(plan, tasks, last):
@@ -161,8 +164,21 @@ def _check_reading(last: RunResults, progress: Progress, plan: RunPlan) -> None:
     given = {*plan.list_keys, *(task.key for task in plan.tasks.tasks)}
     if formats[0] != formats[1] and is_merged and given & {*last.list_keys, *(part.key for part in last.parts)}:
         text = f"the run {last.summary.name} read this file as `{formats[0]}`, but it now reads as `{formats[1]}`"
-        hint = f"tick or remove the tasks that you have merged, and {NEW_RUN}"
-        raise RunError("other-reading", f"{text}, so the merged tasks cannot be told from the others", hint)
+        raise RunError("other-reading", f"{text}, so the merged tasks cannot be told from the others", _TICK_MERGED)
+
+
+def _check_reader(runs: list[RunResults], progress: Progress, tasks: TaskFile) -> None:
+    """Refuse a new item that may be merged work, to which an earlier release has given another key."""
+    last = runs[-1]
+    if last.reader == READER:
+        return
+    merged = {part.key for part, standing in progress.parts[last.summary.id] if part.commit and standing == "merged"}
+    known = {key for run in runs for key in (*run.omitted, *(part.key for part in run.parts))}
+    gone = merged.union(last.omitted) - {"", *tasks.ticked, *(task.key for task in tasks.tasks)}
+    if gone and (new := [repr(task.title) for task in tasks.tasks if task.key not in known]):
+        cause = f"an earlier release read this file for the run {last.summary.name}, by other rules"
+        text = f"{cause}, so these tasks cannot be told from its merged ones: {name_list(new)}"
+        raise RunError("other-reading", text, _TICK_MERGED)
 
 
 def _refusal(last: RunResults, progress: Progress, keys: set[str]) -> RunError | None:

@@ -477,7 +477,7 @@ class Run(msgspec.Struct, kw_only=True):
     in_order: bool = False
     """The last two are as in `RunRequest`."""
     reader: int = 0
-    """The version of the rules that gave its tasks their keys. It is 0 if the run came from 0.6.0 or earlier."""
+    """The `READER` that gave it its tasks."""
     done_before: list[str] = []
     dropped_before: list[str] = []
     left_before: dict[str, str] = {}
