@@ -236,6 +236,19 @@ def test_in_order_makes_steps_of_numbered_headings(text, last):
     assert ("Add `Coupon`" in first, last in second, "Buy" in second) == (True, True, False)
 
 
+@pytest.mark.parametrize("todos", ["todos: []", "todos:", "todos: [ ]\nisProject: false", "todos: null"])
+@pytest.mark.parametrize("in_order", [False, True])
+def test_empty_todos_are_no_evidence(todos, in_order):
+    found = read(f"---\nname: Coupons\n{todos}\n---\n{PHASES}", in_order=in_order)
+    assert found.format == ("sections" if in_order else "document")
+    assert len(found.tasks) == 1 + in_order
+
+
+def test_in_order_is_not_ignored_in_silence():
+    found = read(TODOS + PHASES, in_order=True)
+    assert (found.format, ["--in-order" in warning for warning in found.warnings]) == ("document", [True])
+
+
 def test_a_document_is_finished_only_by_its_front_matter():
     found = read(TODOS)
     assert [task.title for task in found.tasks] == ["Coupons"]
@@ -277,10 +290,9 @@ def test_other_words_and_open_boxes_keep_a_step_open(mark):
     ("text", "line"),
     [
         ("## Bugs\n- Fix the tax\n## Features\n- [ ] Add coupons", 2),
-        ("- [ ] Add coupons\n\n> [!todo]\n> - [ ] Fix the tax", 4),
         (THREE.format("") + "\n## Out of scope\n- [ ] Fix the tax", 8),
     ],
-    ids=["no-box", "callout", "excluded"],
+    ids=["no-box", "excluded"],
 )
 def test_an_item_that_is_only_context_is_named(text, line):
     found = read(text)

@@ -80,18 +80,17 @@ def test_each_task_of_a_plan_follows_the_one_before(text, expected, titles):
 @pytest.mark.parametrize(
     "text",
     [
-        "- [ ] 1. A\n- [ ] 2. B\n- [ ] 3.12 support",
+        "- [ ] Fix 1. A\n- [ ] 2 columns\n- [ ] 3.12 support\n- [ ] 404: B",
         "## 1. Bugs\n- [ ] A\n- [x] B",
-        "## Phase 2\n- [ ] A\n- [ ] B",
         "- A\n  Before: it is slow\n  After: it is fast\n- [x] B\n- A",
         "- A\n  ```\n  After: 7\n  ## Task 1\n  ## Task 2\n  ```",
         "## Sprint 1\n- [ ] A\n## Sprint 2\n- [ ] B",
-        "## 2026 bugs\n- [ ] 1.1 A\n## 2027 bugs\n- [ ] 2.1 B",
+        "## 2026 bugs\n- [ ] A\n## 2027 bugs\n- [ ] B",
+        "- A\n  1. a\n  2. b\n- B",
         "- [ ] BUG-1: A\n- [ ] BUG-2: B\n- [ ] Issue 12: C\n- [ ] Issue 45: D",
         "## P0: Now\n- [ ] A\n## P1: Soon\n- [ ] B",
         "# Night\n## Tasks\n\t- [ ] A\n\t- [x] B\n## Rules\nRun the linter.",
         "Keep the API.\nRun the linter.\nBe brief.\n\n- Fix A.",
-        "## Task 1\n- [ ] A\n## Final task\n- [ ] B",
         "Fix A\nFix B",
         '{"id": 1, "title": "A", "body": "a", "issue_type": "bug", "after": []}\n{"id": 1, "text": "B"}',
         '[{"title": "A", "blockedBy": {"nodes": [], "totalCount": 0}}, "B"]',
@@ -274,13 +273,11 @@ def test_the_longest_chain_can_run_backwards():
 @pytest.mark.parametrize(
     ("text", "line"),
     [
-        ("- [ ] Stray\n" + TWO, 1),
+        ("## Notes\n- [ ] Stray\n" + TWO, 2),
+        (TWO + "## Out of scope\n- [ ] Stray", 7),
+        (TWO + "## Task 3: C (skipped)\n- [ ] Stray", 7),
+        ("- [ ] A\n- [ ] B\n\nDeferred:\n- [ ] C", 5),
         (STEPS.replace("[ ]", "[x]") + "- [ ] Stray", 13),
-        ("- [ ] A\n- [ ] B\n- [ ] C\n- [ ] D\n\n<details>\n- [ ] E\n</details>", 7),
-        (PHASES + "## Phase 4: Later", 23),
-        (PHASES.replace("Phase", "Fase") + "## Fase 4: Later", 23),
-        (TWO + "# Task 3: C", 6),
-        (TWO + "# Final Task: C", 6),
         (TWO + "```\n## Task 3: C", 6),
         ("- A\n- B\n  After: task 1", 2),
     ],
@@ -288,6 +285,23 @@ def test_the_longest_chain_can_run_backwards():
 def test_what_may_be_lost_is_named_in_a_warning(text, line):
     (warning,) = read(text).warnings
     assert f"line {line} " in f"{warning} "
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("- [ ] Stray\n" + TWO, 1),
+        ("## Prerequisites\n- [x] Agreed\n- [ ] Stray\n" + PHASES, 3),
+        ("- [ ] Stray\n\n" + STEPS, 1),
+        (TWO.format("- [x] a") + "- [x] b\n## Release\n- [ ] Stray", 8),
+        ("- [ ] A\n- [ ] B\n- [ ] C\n- [ ] D\n\n<details>\n- [ ] E\n</details>", 7),
+        ("- [ ] Add coupons\n\n> [!todo]\n> - [ ] Fix the tax", 4),
+    ],
+    ids=["above", "section", "steps", "finished", "html", "callout"],
+)
+def test_an_open_checkbox_that_no_task_has_is_refused(text, line):
+    with pytest.raises(TaskFileError, match=rf"^line {line} has an open checkbox that no task has$"):
+        read(text)
 
 
 @pytest.mark.parametrize(

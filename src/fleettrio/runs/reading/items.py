@@ -8,7 +8,7 @@ from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from fleettrio.runs.reading.marks import without_mark
+from fleettrio.runs.reading.marks import is_struck, without_mark
 from fleettrio.runs.reading.outline import Outline
 from fleettrio.runs.reading.plain_lines import RULE
 from fleettrio.runs.reading.task_file import ITEM, VERB, Item, Unclear, is_wrapped
@@ -133,8 +133,9 @@ def _item(block: Block, marker: re.Match[str]) -> Item:
     is_marked = "✅" in marker[0] or (title.endswith(("✅", ")", "]")) and without_mark(title) != title)
     boxes = {line.is_open for line in rest if line.marker}
     is_ticked = (is_marked or boxes == {False}) if first.is_open is None else not first.is_open
+    is_ticked |= bool(struck) or is_struck(title)
     body = textwrap.dedent("\n".join(line.text for line in rest))
-    return Item(first.number, f"{struck[1] if struck else title}\n{body}".strip(), is_ticked=bool(struck or is_ticked))
+    return Item(first.number, f"{struck[1] if struck else title}\n{body}".strip(), is_ticked=is_ticked)
 
 
 def _join(lines: Iterable[str]) -> str:

@@ -6,7 +6,6 @@ import re
 from collections import Counter
 from typing import NamedTuple
 
-from fleettrio.runs.reading.graph import named
 from fleettrio.runs.reading.outline import MARKER, Outline
 from fleettrio.runs.reading.task_file import Unclear
 
@@ -51,10 +50,11 @@ class Steps(NamedTuple):
 
     format: str
     parts: list[Part]
-    warnings: list[str]
 
 
-class _Section(NamedTuple):
+class Section(NamedTuple):
+    """A heading with its lines. `kind` is the word of its label, or `number`, or empty."""
+
     start: int
     end: int
     level: int
@@ -67,12 +67,24 @@ class _Section(NamedTuple):
     def is_task(self) -> bool:
         return self.kind in ("task", "step") or bool(self.kind and self.box is not None)
 
+    @property
+    def label(self) -> str:
+        """Such as `phase 2`."""
+        found = _KIND.match(self.title) or _OTHER_KIND.match(self.title)
+        return found[0].lower() if found else ""
+
+    @property
+    def part(self) -> Part:
+        title = self.title
+        other = None if _KIND.match(title) else _OTHER_KIND.match(title) or _OTHER_NUMBER.match(title)
+        return Part(self.start, self.end, title, other.end() if other else 0)
+
 
 def by_tool(outline: Outline) -> Steps | None:
     """Return the steps of a plan in the form that Kiro, spec-kit, OpenSpec or superpowers write."""
     if boxes := _numbered(outline, are_boxes=True):
         earlier = [part for part in _numbered(outline, are_boxes=False) if part.start < boxes[0].start]
-        return Steps("steps", [*earlier, *boxes], [])
+        return Steps("steps", [*earlier, *boxes])
     sections = _sections(outline)
     first = _first_sibling([section for section in sections if section.is_task])
     first = first or next((each for each in sections if each.kind == "number" and _has_substep(outline, each)), None)
@@ -89,7 +101,7 @@ def by_labels(outline: Outline) -> Steps | None:
     if first := _first_sibling([each for each in sections if each.kind and each.box is not None]):
         steps = _all_from(first, sections)
     elif parts := _labelled_boxes(outline) or _numbered(outline, are_boxes=False):
-        steps = Steps("steps", parts, [])
+        steps = Steps("steps", parts)
     elif (first := _first_sibling([each for each in sections if each.kind])) and (
         first.kind != "number" or all(each.box is None for each in sections if each.kind)
     ):
@@ -110,6 +122,11 @@ def by_headings(outline: Outline) -> Steps | None:
     first = _first_sibling([each for each in sections if each.kind not in ("", "number")])
     first = first or _first_sibling([each for each in sections if each.kind])
     return first and _all_from(first, sections)
+
+
+def labelled_sections(outline: Outline) -> list[Section]:
+    """Return the sections whose heading has a label such as `Phase 1`, or a number."""
+    return [each for each in map(_with_other_kind, _sections(outline)) if each.kind]
 
 
 def plain(text: str) -> str:
@@ -164,31 +181,31 @@ def _item_parts(outline: Outline, steps: dict[int, str], last: int = 0) -> list[
     return [Part(at, end, plain(text)) for (at, text), end in zip(steps.items(), ends, strict=True)]
 
 
-def _sections(outline: Outline) -> list[_Section]:
+def _sections(outline: Outline) -> list[Section]:
     sections = []
     for (start, level, text), end in zip(outline.headings, outline.ends(), strict=True):
         title = plain(text)
         kind = (found[1] or "number").lower() if (found := _KIND.match(title)) else ""
         box = next((box.text for box in outline.boxes_in(start, end)), None)
-        sections.append(_Section(start, end, level, title, kind, box))
+        sections.append(Section(start, end, level, title, kind, box))
     return sections
 
 
-def _has_substep(outline: Outline, section: _Section) -> bool:
+def _has_substep(outline: Outline, section: Section) -> bool:
     return any(_SUBSTEP.match(box.text) for box in outline.boxes_in(section.start, section.end))
 
 
-def _first_sibling(sections: list[_Section], needed: int = 2) -> _Section | None:
+def _first_sibling(sections: list[Section], needed: int = 2) -> Section | None:
     counts = Counter((section.level, section.kind) for section in sections)
     return next((section for section in sections if counts[section.level, section.kind] >= needed), None)
 
 
-def _with_other_kind(section: _Section) -> _Section:
+def _with_other_kind(section: Section) -> Section:
     found = _OTHER_KIND.match(section.title)
     return section._replace(kind=(found[1] or found[2]).lower()) if found else section
 
 
-def _with_any_kind(section: _Section) -> _Section:
+def _with_any_kind(section: Section) -> Section:
     found = not section.kind and _ANY_KIND.match(section.title)
     return section._replace(kind=(found[1] + found[3]).lower()) if found else section
 
@@ -197,32 +214,23 @@ def _without_any_kind(part: Part) -> Part:
     return part._replace(label=found.end()) if (found := _ANY_KIND.match(part.title)) else part
 
 
-def _all_from(first: _Section, sections: list[_Section]) -> Steps:
+def _all_from(first: Section, sections: list[Section]) -> Steps:
     """Return the steps if each heading of the first one's kind and level is one, with or without a checkbox."""
     sections = [each._replace(kind="step" if each.kind == first.kind else "") for each in sections]
     steps = _steps_from(next(each for each in sections if each.kind and each.level == first.level), sections)
     return steps._replace(parts=[*map(_without_any_kind, steps.parts)])
 
 
-def _steps_from(first: _Section, sections: list[_Section]) -> Steps:
-    found: list[_Section] = []
-    skipped: dict[str, list[str]] = {}
+def _steps_from(first: Section, sections: list[Section]) -> Steps:
+    found: list[Section] = []
     for section in sections:
         is_task = section.box is not None or (section.is_task and section.kind == first.kind)
         if is_task and section.level == first.level and section.start >= first.start:
             found.append(section)
-        elif section.kind == first.kind and first.kind not in ("", "number"):
-            is_inside = found and section.start < found[-1].end
-            is_title = section.start < first.start < section.end
-            if not is_inside and not is_title:
-                reason = "has no checkbox" if section.level == first.level else "has another level than the tasks"
-                skipped.setdefault(reason, []).append(str(section.start + 1))
     labels = [label for label in _BOX_LABELS if any(each.kind and label.match(each.box or "") for each in found)]
     parts = []
     last = first.start
     for each in found:
-        other = None if _KIND.match(each.title) else _OTHER_KIND.match(each.title) or _OTHER_NUMBER.match(each.title)
-        parts.append(Part(each.start, each.end, each.title, other.end() if other else 0))
-        last = each.start if each.kind or other or any(label.match(each.box or "") for label in labels) else last
-    warnings = [f"the heading at line {named(lines)} {why}, so it is not a task" for why, lines in skipped.items()]
-    return Steps("sections", [part._replace(is_step=part.start <= last) for part in parts], warnings)
+        parts.append(part := each.part)
+        last = each.start if each.kind or part.label or any(label.match(each.box or "") for label in labels) else last
+    return Steps("sections", [part._replace(is_step=part.start <= last) for part in parts])

@@ -1,13 +1,14 @@
-"""Decide which items of a list are tasks, and read the order that its `After:` lines declare."""
+"""Decide which items of a list are tasks, and read the order that its numbers or `After:` lines state."""
 
 import contextlib
 import itertools
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 
 from fleettrio.runs.reading.graph import Entry, Reading, State, named, warning
-from fleettrio.runs.reading.items import LABEL_LEVEL, Block, read_blocks, with_context
+from fleettrio.runs.reading.items import LABEL_LEVEL, Block, Line, read_blocks, with_context
+from fleettrio.runs.reading.labels import labelled_sections
 from fleettrio.runs.reading.marks import ASIDE, NO_WORK, without_mark
 from fleettrio.runs.reading.outline import MARKER, Outline
 from fleettrio.runs.reading.plain_lines import RULE, plain_items
@@ -15,6 +16,15 @@ from fleettrio.runs.reading.task_file import VERB, Item, TaskFileError, Unclear
 
 _AFTER = re.compile(rf"(?i)\s*(?:{MARKER}\s+)?[*_]*After[*_]*:(.*)")
 _POSITIONS = re.compile(r"(?:[\s,;*_]|and\b|#?\d{1,9}\.?(?![^\s,;*_]))*")
+_COUNTERS = (
+    r"\d{1,2}(?:\\?[.):]|(?:\.\d+)+\.?| [-–—])[*_]* ",
+    r"[a-z]\) ",
+    r"(?:step|phase) #?\d+\b",
+    r"(?:step|task)(?: #?\d+)?[*_]*:",  # Conductor's `Task:` has no number
+)
+_NUMBER = re.compile(rf"(?i)[*_]*(?:{'|'.join(_COUNTERS)})")
+"""What counts an item, apart from its marker."""
+_CHAINED = "; --as-list makes them independent"
 _YAML = re.compile(r"(?m)^ *- [a-z_]+:(?: .*)?\n +[a-z_]+:(?: |$)|^[a-z_]+: .*\n[a-z_]+:$")
 _NO_LINE = re.compile(r"x \d{4}-|DONE\b|</?\w+>|(?:name|title|goal|description): ")
 
@@ -36,21 +46,60 @@ def has_order(outline: Outline) -> bool:
 def read_list(outline: Outline, *, as_list: bool) -> Reading:
     """Return the items or lines that are tasks. With `as_list`, all are. Raises `TaskFileError`, such as `Unclear`."""
     if not (blocks := read_blocks(outline)):
-        items = plain_items(outline.lines) if as_list else _plain_lines(outline)
-        return Reading("list", (Entry(item, item.title, item.words) for item in items), reason="one per line")
+        return _read_lines(outline, as_list=as_list)
     points = {block[0].number: block for block in blocks if block[0].marker}
     warnings: list[str] = []
-    tasks = [*points.values()] if as_list else _tasks(outline, blocks, warnings)
+    lists = [*_lists(blocks)]
+    tasks = [*points.values()] if as_list else _tasks(outline, blocks, lists, warnings)
     context = points.keys() - {block[0].number for block in tasks}
     reason = "one per " + ("checkbox" if not as_list and _boxes(*tasks) else "item")
-    warnings += outline.unread({line.number - 1 for block in tasks if _boxes(block) != {False} for line in block})
+    sent = _lines(block for block in tasks if _boxes(block) != {False})
+    warnings += outline.check_boxes(sent, _lines(block for each in lists if each.is_barred for block in each.items))
     entries = (_entry(item, points[item.line], item.line in context) for item in with_context(blocks, context))
-    return Reading("list", entries if as_list else _in_order(entries, points, warnings), warnings, reason)
+    if as_list:
+        return Reading("list", entries, warnings, reason)
+    declared = _in_order(entries, points, warnings)
+    if not has_order(outline) and len(steps := _steps(outline, tasks)) > 1:
+        return Reading("list", _chained(declared, steps), warnings, reason + _CHAINED)
+    return Reading("list", declared, warnings, reason)
 
 
-def _tasks(outline: Outline, blocks: list[Block], warnings: list[str]) -> list[Block]:
+def _read_lines(outline: Outline, *, as_list: bool) -> Reading:
+    items = plain_items(outline.lines) if as_list else _plain_lines(outline)
+    entries = (Entry(item, item.title, item.words) for item in items)
+    steps = set() if as_list else {item.line for item in items if _NUMBER.match(item.text)}
+    if len(steps) > 1:
+        return Reading("list", _chained(entries, steps), reason="one per line" + _CHAINED)
+    return Reading("list", entries, reason="one per line")
+
+
+def _steps(outline: Outline, tasks: list[Block]) -> set[int]:
+    """Return the line numbers of the items that are numbered, or that stand under a heading such as `Phase 1`."""
+    phases = (each for each in labelled_sections(outline) if each.kind != "number")
+    in_phase = {at for phase in phases for at in range(phase.start, phase.end)}
+    return {first.number for first, *_ in tasks if _is_numbered(first) or first.number - 1 in in_phase}
+
+
+def _is_numbered(line: Line) -> bool:
+    return _kind(line.marker) == "numbers" or bool(line.marker and _NUMBER.match(line.text, line.marker.end()))
+
+
+def _chained(entries: Iterable[Entry], steps: Container[int]) -> Iterator[Entry]:
+    """Make each entry that starts at one of these lines follow the one before."""
+    after: list[str] = []
+    for position, entry in enumerate(entries, 1):
+        entry.id = str(position)
+        if entry.item.line in steps:
+            entry.after, after = after, [entry.id]
+        yield entry
+
+
+def _lines(blocks: Iterable[Block]) -> set[int]:
+    return {line.number - 1 for block in blocks for line in block}
+
+
+def _tasks(outline: Outline, blocks: list[Block], lists: list[_List], warnings: list[str]) -> list[Block]:
     """Return the items of the lists that have a checkbox, or else those of the only list."""
-    lists = [*_lists(blocks)]
     has_boxes = any(each.boxes for each in lists)
     work = [each for each in lists if has_boxes == bool(each.boxes) and not each.is_barred]
     tasks = [block for each in work for block in each.items]

@@ -25,6 +25,26 @@ _NO_MARK = re.compile(
 )
 """What precedes a mark that is part of a sentence, or only half true."""
 _STATUS = re.compile(rf"(?i)(?:- )?status: *(?:{_DONE})?{_DATE}|(?:{_DONE})?{_DATE}")
+_WITHDRAWN = r"skipped|cancell?ed|withdrawn|deferred|postponed|out of scope|won.?t (?:do|fix)|not (?:needed|required)"
+_GONE = rf"(?:{_WITHDRAWN}|dropped|removed|obsolete|superseded|abandoned|n/a)"
+"""The further words also describe what a task is about, so they count only where they stand out."""
+_REASON = r"(?: *[-–—:] .*| (?:to|by|in|until|for|because|now)\b.*)?"
+_REMARK = re.compile(r"[(\[]([^()\[\]]{1,200})[)\]](?![(\[])")
+_LAST_PART = re.compile(r"(?:[-–—:] |[❌🚫⛔⏭]\W*)(?=([A-Z].*))")
+_STRUCK = re.compile(r"[*_]*~~(?:(?!~~).)+~~(.*)")
+_AFTER_STRIKE = re.compile(rf"(?i)\W*(?:$|(?:{_GONE}|{_DONE}|skip|moved|merged|duplicate|no longer)\b)")
+_WITHDRAWN_STATUS = re.compile(
+    rf"(?i:\W*status\W*{_GONE}\b{_REASON})\W*|(?![-+ ])\W*(?:SKIPPED|CANCELL?ED)(?:\W*|: .*)"
+)
+_NEEDS_NO_WORK = re.compile(
+    r"(?i)\W*(?:(?:purpose|status|note)\W+)?(?:"
+    r"no (?:[\w-]+ ){0,2}(?:work|set-?up|tasks?|steps?|actions?|prerequisites)(?: (?:is|are))?"
+    r"(?: (?:needed|required|necessary)\b| (?:for|in) this\b| here\b|\W*$| [-–—(])"
+    r"|no (?:new |code |further )?changes (?:are )?(?:needed|required|necessary)"
+    r"|nothing (?:is )?(?:to do|to set up|needed|required)"
+    rf"|(?:none(?: needed| required)?|not applicable|{_WITHDRAWN}|n/a|(?:already )?{_DONE})(?:\W*$|[.:]| [-–—(]| from)"
+    r")"
+)
 
 
 def without_mark(title: str) -> str:
@@ -41,3 +61,32 @@ def is_status(line: str) -> bool:
     """Return whether a line only says that a step is finished."""
     words = re.sub(r"[*_>()\[\].!✅\ufe0f]", "", re.sub(r"^ *[*+] ", "- ", line[:80])).strip()
     return bool(_STATUS.fullmatch(words) and re.search(rf"(?i)✅|{_DONE}", line))
+
+
+def is_struck(title: str) -> bool:
+    """Return whether a title is struck through, and not replaced by other words."""
+    found = _STRUCK.fullmatch(title)
+    return bool(found and _AFTER_STRIKE.match(found[1]))
+
+
+def is_withdrawn(title: str) -> bool:
+    """Return whether a step's title has a remark such as `(cancelled)` or `- SKIPPED`."""
+    remarks = _REMARK.findall(title)
+    if any(re.fullmatch(rf"(?i)(?:{_WITHDRAWN}){_REASON}", remark) for remark in remarks):
+        return True
+    for remark in (*remarks, *_LAST_PART.findall(title)):
+        found = re.fullmatch(rf"(?i)({_GONE})(?:{_REASON}| \(.*\))\W*", remark)
+        if found and found[1].isupper():
+            return True
+    rest = title.removesuffix("SKIPPED")
+    return rest != title and not rest.isupper() and not _NO_MARK.search(rest[-30:])
+
+
+def is_withdrawn_status(line: str) -> bool:
+    """Return whether a line only says that a step is not to be done."""
+    return bool(_WITHDRAWN_STATUS.fullmatch(line.replace("*", "")))
+
+
+def needs_no_work(line: str) -> bool:
+    """Return whether a line opens with words such as `No set-up is needed` or `Already done`."""
+    return bool(_NEEDS_NO_WORK.match(re.sub(r"[*_]", "", line[:200])))

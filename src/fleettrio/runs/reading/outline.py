@@ -1,6 +1,7 @@
 """Find the structure of Markdown: its headings and checkboxes, and the lines that are only quoted."""
 
 import bisect
+import itertools
 import re
 import textwrap
 from collections.abc import Container
@@ -12,14 +13,15 @@ from markdown_it.rules_block import StateBlock
 from markdown_it.token import Token
 
 from fleettrio._util.usertext import strip_invisible
-from fleettrio.runs.reading.graph import warning
-from fleettrio.runs.reading.task_file import FENCE, ITEM
+from fleettrio.runs.reading.graph import named, warning
+from fleettrio.runs.reading.marks import ASIDE, NO_WORK, is_struck
+from fleettrio.runs.reading.task_file import FENCE, ITEM, TaskFileError
 
 MARKER = r"(?:[-*+•◦▪–—]|\d{1,9}[.)])"
 BOX = (
     r"(?:\\?\[\s?(?P<mark>[xX]|[^\w\s\[\]])?\ufe0f?\s?\\?\](?![(\[])|(?P<sign>[☐☑☒])\ufe0f?)(?P<star>\\?\*(?=[\s\d]))?"
 )
-_BOX = re.compile(rf"(?:{MARKER}\s*)?{BOX}\s*")
+_BOX = re.compile(rf"(?:{MARKER}\s+){{0,2}}{MARKER}?{BOX}\s*")
 _TICKS = frozenset("xX✓✔✅☑☒")
 _OPENER = re.compile(rf" *(?:{MARKER}\s+)?({FENCE.pattern})")
 _FRONT_MATTER = re.compile(r"---[ \t]*\n[a-z][\w-]*:.*\n(?:(?:[\w-]+:|[ \t#]|- ).*\n|\n)*?---[ \t]*(?:\n|\Z)")
@@ -68,6 +70,11 @@ class Outline:
     def boxes_in(self, start: int, end: int) -> list[Box]:
         return self.boxes[bisect.bisect(self.boxes, (start,)) : bisect.bisect(self.boxes, (end,))]
 
+    def first_lines(self, start: int, end: int) -> list[int]:
+        """Return those of the first three lines of text below a title that are not quoted."""
+        lines = (at for at in range(start + 1, end) if self.lines[at])
+        return [at for at in itertools.islice(lines, 3) if at not in self.code and at not in self.quoted]
+
     def ends(self) -> list[int]:
         """Return where each heading's section ends: at the next one of its level or above."""
         following = [len(self.lines)] * 7  # for each level
@@ -77,13 +84,28 @@ class Outline:
             following[level:] = [at] * (7 - level)
         return ends[::-1]
 
-    def unread(self, sent: Container[int]) -> list[str]:
-        """Return a warning about the open boxes outside these lines. Those that are quoted may be meant too."""
+    def lines_under(self, *titles: re.Pattern[str]) -> set[int]:
+        """Return the lines of the sections that have one of these titles."""
+        sections = zip(self.headings, self.ends(), strict=True)
+        found = (range(each.at, end) for each, end in sections if any(title.match(each.text) for title in titles))
+        return {at for lines in found for at in lines}
+
+    def check_boxes(self, sent: Container[int], excluded: Container[int]) -> list[str]:
+        """Refuse an open box that no task has, or return a warning if the file says that it is no work.
+
+        `sent` has the lines of the tasks, and `excluded` those that are no work apart from their headings. A quoted
+        box may be meant too. Raises `TaskFileError`.
+        """
         lines = ((at, line) for at, line in enumerate(self.lines) if line and at not in self.code)
         quoted = (_box(at, line.lstrip("> ")) for at, line in lines if at in self.quoted or line.lstrip()[0] == ">")
         boxes = (*self.boxes, *filter(None, quoted))
-        numbers = sorted(box.at + 1 for box in boxes if box.is_open and box.at not in sent)
-        return warning("no task has the open checkbox at line", [*map(str, numbers)])
+        unsent = sorted(box.at for box in boxes if box.is_open and box.at not in sent)
+        no_work = self.lines_under(NO_WORK, ASIDE) if unsent else set()
+        if lost := [at + 1 for at in unsent if at not in no_work and at not in excluded]:
+            others = f"; also at line {named([*map(str, lost[1:])])}" if lost[1:] else ""
+            hint = 'move it into a task, tick it, or put it under a heading such as "Notes" or "Out of scope"'
+            raise TaskFileError(lost[0], f"has an open checkbox that no task has{others}", hint)
+        return warning("no task has the open checkbox at line", [str(at + 1) for at in unsent])
 
 
 class _State(StateBlock):
@@ -180,7 +202,7 @@ def _box(at: int, line: str | None) -> Box | None:
     if not (line and (box := _BOX.match(line, _indent(line)))):
         return None
     text = line[box.end() :]
-    is_closed = box["star"] or (box["mark"] or box["sign"]) in _TICKS or re.fullmatch(r"~~[^~]+~~", text)
+    is_closed = box["star"] or (box["mark"] or box["sign"]) in _TICKS or is_struck(text)
     return Box(at, _indent(line), text, not is_closed)
 
 

@@ -14,6 +14,8 @@ from fleettrio.runs.reading.task_file import ITEM, TaskFile, TaskFileError, Uncl
 _HEAD = re.compile(r"(?:.*\n){10000}(?=(?:.*\n){10000})")
 """The start of a file that takes long to parse."""
 _STATUS = re.compile(r"""(?m)^[ \t-]*status:[ \t"']*(\w*).*""")
+_TODOS = re.compile(r"(?m)^todos:(?! *(?:\[ *\]|null|~)? *\n+(?:\w|---))")
+"""Cursor's key in the front matter, unless its value is empty."""
 _WHOLE = "Do all that this document asks, except what it marks as finished, postponed or out of scope. Do not edit it."
 
 
@@ -45,8 +47,11 @@ def _read_text(source: str, path: str, *, as_list: bool, in_order: bool) -> Read
     outline = read_outline(source, is_list=as_list)
     if as_list:
         return read_list(outline, as_list=True)
-    if re.search(r"(?m)^todos:", outline.matter):
-        return _document(outline, path, "its front matter has todos")
+    if _TODOS.search(outline.matter):
+        reading = _document(outline, path, "its front matter has todos")
+        if in_order and by_headings(outline):  # only the todos say what is finished, and no heading need have them
+            reading.warnings.append("--in-order makes steps of its headings only once you have removed its todos")
+        return reading
     if steps := by_tool(outline):
         return read_steps(outline, steps, path)
     if has_order(outline):

@@ -6,26 +6,30 @@ import re
 from collections import defaultdict
 from collections.abc import Container, Iterator
 
+from fleettrio.runs.reading.further_steps import with_further_steps
 from fleettrio.runs.reading.graph import Entry, Reading, in_sequence, plan_item, warning, words_of
 from fleettrio.runs.reading.labels import LABEL, Part, Steps, plain
-from fleettrio.runs.reading.marks import EXCLUDED, is_status, without_mark
+from fleettrio.runs.reading.marks import EXCLUDED, is_status, is_struck, is_withdrawn, is_withdrawn_status, without_mark
 from fleettrio.runs.reading.outline import BOX, MARKER, Outline
 from fleettrio.runs.reading.task_file import Item, as_title
 from fleettrio.schema.runs import MAX_TEXT
 
-_LAYOUT = re.compile(rf"[\s>#]*(?:{MARKER}(?:\s+|(?=\[)))?(?:{BOX})?\s*")
+_LAYOUT = re.compile(rf"[\s>#]*(?:{MARKER}\s+(?={MARKER}\s*\[))?(?:{MARKER}(?:\s+|(?=\[)))?(?:{BOX})?\s*")
 _NOT_WORDS = re.compile(r"\bT\d{3}[a-z]?\b|\*\*|[✅✓✔\ufe0f]")
 """spec-kit's numbers, which also occur in sentences, emphasis, and the ticks that people add to a line."""
 
 
 def read_steps(outline: Outline, steps: Steps, path: str) -> Reading:
     """Return the steps in order. The last open one also gets the sections below them that have an open box."""
+    steps, warnings = with_further_steps(outline, steps)
     spans = _spans([part for part in steps.parts if part.is_step])
     sent = {part.start: end for part, end in spans if _is_open(outline, part, end)}
     starts = [*(heading.at for heading in outline.headings if heading.at >= spans[-1][1]), len(outline.lines)]
     has_work = (span for span in itertools.pairwise(starts) if any(box.is_open for box in outline.boxes_in(*span)))
     closing = {start: end for start, end in has_work if sent and not EXCLUDED.match(outline.lines[start] or "")}
-    warnings = steps.warnings + outline.unread({at for span in (sent | closing).items() for at in range(*span)})
+    lines = {at for span in (sent | closing).items() for at in range(*span)}
+    withdrawn = {at for part, _ in spans if _is_withdrawn(outline, part) for at in range(part.start, part.end)}
+    warnings += outline.check_boxes(lines, withdrawn)
     names = [repr(heading.text) for heading in outline.headings if heading.at in closing]
     warnings += warning("the last step also gets what has checkboxes but no step's label:", names)
     if outline.unclosed is not None:
@@ -67,7 +71,18 @@ def _other_keys(outline: Outline, steps: Steps) -> Iterator[Entry]:
 def _is_open(outline: Outline, part: Part, end: int) -> bool:
     boxes = outline.boxes_in(part.start, end)
     is_open = any(box.is_open for box in boxes) if boxes else not _is_marked(outline, part)
-    return is_open and not EXCLUDED.match(part.title)
+    return is_open and not _is_withdrawn(outline, part)
+
+
+def _is_withdrawn(outline: Outline, part: Part) -> bool:
+    """Return whether the author has taken a step back, whatever its checkboxes say."""
+    written = _without_layout(outline.lines[part.start] or "")  # `part.title` lacks a strike before its label
+    name = part.title[part.label :] if part.label else _without_label(part.title)
+    if is_struck(written) or is_struck(name.lstrip(" :.)-–—")):
+        return True
+    if EXCLUDED.match(part.title) or is_withdrawn(written):
+        return True
+    return any(is_withdrawn_status(outline.lines[at] or "") for at in outline.first_lines(part.start, part.end))
 
 
 def _is_marked(outline: Outline, part: Part) -> bool:
@@ -76,9 +91,7 @@ def _is_marked(outline: Outline, part: Part) -> bool:
 
 def _status_lines(outline: Outline, part: Part) -> list[int]:
     """Return those of a step's first three lines that only say that it is finished."""
-    lines = (at for at in range(part.start + 1, part.end) if outline.lines[at])
-    first = (at for at in itertools.islice(lines, 3) if at not in outline.code and at not in outline.quoted)
-    return [at for at in first if is_status(outline.lines[at] or "")]
+    return [at for at in outline.first_lines(part.start, part.end) if is_status(outline.lines[at] or "")]
 
 
 def _own_lines(outline: Outline, part: Part, end: int) -> list[int]:

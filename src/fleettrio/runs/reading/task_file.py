@@ -21,8 +21,10 @@ _MAX_TITLE_LINES = 8
 _MIN_WRAP_COLUMN = 60
 _MAX_LINES = 250_000
 _BOX = r"(?:\[\s?[xX✓✔-]?\s?\](?![(\[])|[☐☑☒✅]\ufe0f?)"
-ITEM = re.compile(rf" *(?:(?:[-*+•◦▪–—]|\(?\d{{1,9}}[.)])(?:\s+|$|(?={_BOX}))|(?={_BOX}))({_BOX})?\s*")
-"""The start of an item, which is no part of its key."""
+_MARKER = r"(?:[-*+•◦▪–—]|\(?\d{1,9}[.)])"
+_OUTER_MARKERS = rf"(?:{_MARKER}\s+){{1,2}}(?={_MARKER}\s*{_BOX})"
+ITEM = re.compile(rf" *(?:{_OUTER_MARKERS})?(?:{_MARKER}(?:\s+|$|(?={_BOX}))|(?={_BOX}))({_BOX})?\s*")
+"""The start of an item, which is no part of its key. A checkbox may have several markers, as in `1. - [x]`."""
 FENCE = re.compile(r"`{3,}(?=[^`]*$)|~{3,}")
 _SENTENCE_END = re.compile(r"[.!?。！？][\"'”’)`*]*$")
 _OPEN_END = re.compile(r"(?:[,\\，、]| (?:an|and|but|not|never|don['’]t|of|or|the|to|with|without|unless|except))$")
