@@ -54,3 +54,19 @@ def test_the_included_files_and_the_lines_that_select_nothing_are_shown(tmp_path
     assert "gets these ignored files: src/.env" in notes
     assert "select no ignored file: `.env, other` (src/.worktreeinclude:2);" in notes
     assert len(json.loads(done.stdout)["tasks"]) == 1
+
+
+def test_a_preview_needs_no_check_but_knows_what_a_run_would_refuse(tmp_path, monkeypatch):
+    repo = new_project(tmp_path)
+    repo.commit(0, "lead", tests__test_py="")
+    (repo.folder / "design.md").touch()
+    monkeypatch.chdir(repo.folder)
+
+    def dry_run(task, *options):
+        return CliRunner().invoke(cli, ["run", "-", "--dry-run", "--json", *options], input=task)
+
+    plain, named = dry_run("Add a page."), dry_run("Follow design.md.")
+    assert (plain.exit_code, plain.stderr) == (0, "")
+    assert (len(json.loads(named.stdout)["tasks"]), "commit design.md" in " ".join(named.stderr.split())) == (1, True)
+    assert "--verify needs a check" in str(dry_run("Add a page.", "--verify", "codex").exception)
+    assert dry_run("Add a page.", "--verify", "codex", "--check", "make test").exit_code == 0

@@ -24,7 +24,7 @@ from fleettrio.cli.runs.starting import report, start
 from fleettrio.cli.runs.view import as_document
 from fleettrio.deploy.downloads.tmux import ensure_tmux
 from fleettrio.git.projects.packs import opened
-from fleettrio.runs.laptop.plan_file import Place, place_of, run_name
+from fleettrio.runs.laptop.plan_file import MAX_NAME_BYTES, Place, place_of, run_name
 from fleettrio.runs.laptop.run_plan import RunPlan
 from fleettrio.runs.laptop.sending import send_run
 from fleettrio.runs.model.rights import check_allowed
@@ -47,7 +47,7 @@ def _profiles(_ctx: click.Context, _param: click.Parameter, values: tuple[str, .
 
 def _models(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
     values = (*filter(None, values),)
-    if wrong := [value for value in values if not re.fullmatch(r"[^\s=]+=[^\s-]\S{0,199}", value)]:
+    if wrong := [value for value in values if not re.fullmatch(r"[^\s=]+=[^\s-]\S*", value)]:
         raise click.BadParameter(f"{wrong[0]!r} is not PROFILE=NAME, such as claude=sonnet")
     return {profile: name for profile, _, name in (value.partition("=") for value in values)}
 
@@ -137,7 +137,10 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 @click.option("--overage/--no-overage", help="Go on with paid extra usage once a subscription's limit is reached.")
 @click.option("--setup", metavar="CMD", callback=_may_be_empty, help="Prepare a checkout, before each task and check.")
 @click.option(
-    "--check", metavar="CMD", callback=_may_be_empty, help="A command that must exit with 0 for a task to pass."
+    "--check",
+    metavar="CMD",
+    callback=_may_be_empty,
+    help="A command that must exit with 0 for a task to pass. A project with tests needs one, or '' for none.",
 )
 @click.option(
     "--teardown",
@@ -148,7 +151,7 @@ def _positive(_ctx: click.Context, _param: click.Parameter, value: float) -> flo
 @click.option(
     "--no-base-check", is_flag=True, help="Start even if set-up or the check fails on HEAD, or the check cannot fail."
 )
-@click.option("--allow-dirty", is_flag=True, help="Start from HEAD even if you have uncommitted work.")
+@click.option("--allow-dirty", is_flag=True, help="Start from HEAD even if it lacks your work or a named document.")
 @click.option("--warm/--no-warm", help="Keep ignored files, such as build output, between tasks and between checks.")
 @click.option(
     "--parallel-checks",
@@ -242,7 +245,8 @@ def run(
     folders and package caches, and your home folder is closed to them, apart from toolchains. The network stays open.
     """
     if name and name != run_name(name):
-        raise click.UsageError(f"--name must be fit for a branch name, such as {run_name(name)}")
+        rule = f"have at most {MAX_NAME_BYTES} bytes and be fit for a branch name"
+        raise click.UsageError(f"--name must {rule}, such as {run_name(name)}")
     _check_extra(extra, is_local=not host)
     is_file = file != "-" and Path(file).is_file()
     data = load(file)

@@ -58,6 +58,11 @@ _PROGRAM_STARTS = (b"\x7fELF", b"\xcf\xfa\xed\xfe", b"!<arch>\n")
 _DOCUMENTS = (".md", ".pdf", ".docx", ".xlsx", ".csv", ".tsv", ".jsonl", ".parquet", ".ipynb", ".patch")
 
 
+def is_in_build_output(path: str) -> bool:
+    """Return whether a path is that of a cache, a dependency or a build's output."""
+    return bool(_BUILT.search(path)) or any(map(_SKIPPED.match, path.split("/")))
+
+
 class _Written:
     """What was written after `since_ns` to the ignored paths of a worktree and to `repositories`, apart from caches."""
 

@@ -15,7 +15,7 @@ from fleettrio.runs.laptop.results import recorded_results
 from fleettrio.runs.laptop.source import file_id, file_of
 from fleettrio.schema.runs import RunResults
 
-_MAX_NAME_BYTES = 50
+MAX_NAME_BYTES = 50
 _GENERIC = re.compile(
     r"(?i)(?:(?:implementation|fix)[-_])?(?:task|plan|step|spec|issue|todo|doc|script)s?|prd|backlog|roadmap|readme|tmp"
 )
@@ -37,7 +37,7 @@ class Place(NamedTuple):
 def run_name(text: str) -> str:
     """Make `text` fit for a branch name."""
     name = re.sub(r"[^\w-]+", "-", unicodedata.normalize("NFC", text))
-    return name.encode()[:_MAX_NAME_BYTES].decode(errors="ignore").strip("-") or "tasks"
+    return name.encode()[:MAX_NAME_BYTES].decode(errors="ignore").strip("-") or "tasks"
 
 
 def place_of(file: Path, directory: Path) -> Place:
@@ -58,6 +58,11 @@ def is_changed(file: Path) -> bool:
     """Return whether a file differs from its version in HEAD."""
     with opened(file.parent) as repo:
         return bool(repo.query("--no-optional-locks", "status", "--porcelain", "--", str(file)))
+
+
+def paths_in_head(repo: ScratchRepository) -> list[str]:
+    """Return the paths of HEAD's files, from the top."""
+    return repo.git("ls-tree", "-r", "-z", "--name-only", repo.head).split("\0")[:-1] if repo.head else []
 
 
 def is_in_head(repo: ScratchRepository, file: Path) -> bool:

@@ -19,6 +19,7 @@ from fleettrio.runs.laptop.finding import KnownRun, known_runs, remember
 from fleettrio.runs.laptop.git_rules import branches_to_send
 from fleettrio.runs.laptop.plan_file import is_in_head
 from fleettrio.runs.laptop.project import check_size, notes, uncommitted, with_local_state
+from fleettrio.runs.laptop.readiness import check_documents, require_check
 from fleettrio.runs.laptop.run_plan import RunPlan, inherit
 from fleettrio.schema.projects import ImportProject
 from fleettrio.schema.runs import (
@@ -49,6 +50,9 @@ def send_run(
     dirty = [] if plan.allow_dirty else uncommitted(repo, plan.file)
     if plan.new or not (continued.updated or namesakes(repo, plan.name)):  # otherwise the host decides
         check_committed(dirty)
+    check_documents(repo, plan, continued)
+    if not continued.updated:
+        require_check(repo, plan)
     branch = branches_to_send(repo)
     tips = [*dict.fromkeys((repo.head, *branch.values()))]
     offer, offered = offer_project(call, repo, host, prepared.profiles[0].name if plan.cwd else "", plan.cwd, tips)

@@ -69,6 +69,12 @@ def check_allowed(commands: Sequence[str]) -> None:
             raise RunError("usage", f"--allow {command[:100]!r} is not the start of one simple command", hint, USAGE)
 
 
+def check_verifier(given: Mapping[str, object], check: str) -> None:
+    """Refuse `--verify` for a run without a check."""
+    if given.get("verifier") and not check:
+        raise RunError("usage", "--verify needs a check, which runs the verifier's tests", "add --check", USAGE)
+
+
 def check_rights(run: Run, given: Mapping[str, object]) -> None:
     """Refuse one of the `given` options, which the run already has, if it would have no effect."""
     check_allowed(run.extra.allow)
@@ -76,8 +82,7 @@ def check_rights(run: Run, given: Mapping[str, object]) -> None:
         text = f"--model names {unknown[0][:100]!r}, which is not a built-in profile of this run"
         hint = f"choose from: {', '.join(run.builtin)}" if run.builtin else "set the model in the profile's command"
         raise RunError("usage", text, hint, USAGE)
-    if given.get("verifier") and not run.options.check:
-        raise RunError("usage", "--verify needs a check, which runs the verifier's tests", "add --check", USAGE)
+    check_verifier(given, run.options.check)
     profiles = {"allow": run.builtin, "reserve": run.headless, "overage": run.headless}
     if option := next((name for name in profiles if given.get(name) and not profiles[name]), ""):
         text = f"--{option} applies to none of this run's agents"
