@@ -1,0 +1,163 @@
+"""Turn the links and positions of a file's records into each task's predecessors and parents."""
+
+import graphlib
+import itertools
+import re
+
+from fleettrio._util.answers import shorten
+from fleettrio.runs.reading.graph import plan_error, warning
+from fleettrio.runs.reading.records.fields import Meaning, compact
+from fleettrio.runs.reading.records.links import Index, unreadable
+from fleettrio.runs.reading.records.record import Record
+from fleettrio.runs.reading.records.states import Progress
+from fleettrio.runs.reading.records.tasks import Link, Task, normalise
+from fleettrio.runs.reading.task_file import TaskFileError
+from fleettrio.schema.runs import MAX_TASKS
+
+_NUMBER = re.compile(r"[^\W\d]*[ _#-]?(\d{1,9}(?:\.\d{1,9})*)([a-z]?)\b")
+"""The start of a position such as "2", "2b", "P2" or "Phase 2.1: Screens"."""
+
+
+def follow_links(tasks: list[Task], index: Index) -> list[Task]:
+    """Set `after` and `parents`. Return a task for each blocker that is not finished, and that the file lacks."""
+    outside: dict[str, Task] = {}
+    for task in tasks:
+        for link in task.links:
+            try:
+                _follow(task, link, index, outside)
+            except TaskFileError:
+                # The links of a record that is not sent matter only if it has children to pass them on to.
+                if task.state == "open" or (task.is_group and task.state != "finished"):
+                    raise
+        # In an outline, 2.1 is a part of 2.
+        above, _, number = next(iter(task.names.values()), "").rpartition(".")
+        if not task.parents and number.isdecimal() and (parent := index.by_id(above) or index.by_id(f"{above}.0")):
+            task.parents += [parent.id] if parent is not task else []
+    return [*outside.values()]
+
+
+def _follow(task: Task, link: Link, index: Index, outside: dict[str, Task]) -> None:
+    if link.meaning in (Meaning.SUBTASKS, Meaning.TASKS):
+        for child in index.children(link):
+            child.parents += [task.id] if child is not task else []
+        return
+    for name, other, progress in index.targets(link, task.line):
+        if link.meaning is Meaning.PARENT:
+            task.parents += [other.id] if other and other is not task else []
+        elif other is task and not index.by_id(name):  # one of its own parts
+            continue
+        elif other and link.meaning is Meaning.AFTER:
+            task.after.append(other.id)
+        elif other:
+            other.after.append(task.id)
+        elif progress is None and compact(link.key) == "after":
+            problem = f"starts a task that comes after {shorten(name, 80)}, which the file does not have"
+            raise plan_error(task.line, problem, "correct that")
+        elif progress is None and not index.could_be_id(name):
+            raise unreadable(task.line, link.key, f"{shorten(name, 80)!r}, which names no record")
+        elif link.meaning is Meaning.AFTER and progress is not Progress.FINISHED:
+            task.after.append(name)
+            if progress and name not in outside:
+                outside[name] = _outside(name, task.line)
+
+
+def _outside(name: str, line: int) -> Task:
+    task = normalise(Record({"id": name}, line))
+    task.state, task.words = "postponed", name
+    return task
+
+
+def follow_parts(tasks: list[Task], index: Index) -> list[str]:
+    """Put each task after what its open parts depend on, unless that makes a cycle. Return a warning if it does."""
+    after = {}
+    for task in tasks:
+        if task.state == "open":
+            others = [name for name in _awaited_by_parts(task, index) if name != task.id]
+            after[task.id] = [*dict.fromkeys([*task.after, *others])]
+    try:
+        graphlib.TopologicalSorter(after).prepare()
+    except graphlib.CycleError as error:
+        return warning("subtasks set no order, because these tasks would wait for each other:", error.args[1][1:])
+    for task in tasks:
+        task.after = after.get(task.id, task.after)
+    return []
+
+
+def _awaited_by_parts(task: Task, index: Index) -> list[str]:
+    siblings = {name for part in task.parts for name in (part.id, part.title)}
+    found = []
+    for part in task.parts:
+        if part.state != "open":
+            continue
+        links = (link for link in part.links if link.meaning is Meaning.AFTER)
+        for name, other, _ in itertools.chain.from_iterable(index.targets(link, part.line) for link in links):
+            if name not in siblings and (other or index.could_be_id(name)):
+                found.append(other.id if other else name)
+        found += _awaited_by_parts(part, index)
+    return found
+
+
+def follow_positions(tasks: list[Task], *, is_sequence: bool) -> bool:
+    """Put each phase or step after the one before it, and return whether the file has such an order.
+
+    Without positions, the records of a sequence follow each other. Dependencies that lead from one position to another
+    are the whole order.
+    """
+    parents = {name for task in tasks for name in task.parents}
+    leaves = [task for task in tasks if not (task.is_group or task.id in parents)]
+    positions = {task.id: tuple(task.position.values()) for task in tasks}
+    has_positions = len({positions[task.id] for task in tasks} - {()}) > 1
+    if not has_positions and not is_sequence:
+        return False
+    if not has_positions:
+        positions = {task.id: (str(n),) for n, task in enumerate(tasks)}
+    if any(positions.get(name, positions[task.id]) != positions[task.id] for task in tasks for name in task.after):
+        return True
+    levels = _levels(tasks, leaves) if has_positions else [leaves]
+    if is_sequence and not any(task.after for task in leaves):
+        levels = [[task] for level in levels for task in level]
+    unfinished: list[str] = []
+    finished: list[str] = []
+    for level in levels:
+        for task in level:
+            if task.state == "open":
+                task.after += unfinished + finished
+        # One past the limit is enough for the refusal, and keeps the work linear.
+        unfinished = [task.id for task in level if task.state != "finished"][: MAX_TASKS + 1] or unfinished
+        finished = [task.id for task in level if task.state == "finished"][: MAX_TASKS + 1]
+    return True
+
+
+def _levels(tasks: list[Task], leaves: list[Task]) -> list[list[Task]]:
+    """Return the records of each position, in order. Raises `Unclear`."""
+    keys = [*dict.fromkeys(key for task in tasks for key in task.position)]
+    by_id = {task.id: task for task in tasks}
+    for task in leaves:
+        if task.state == "open" and not task.position:
+            raise unreadable(task.line, keys[0], "no position, unlike that of other records")
+        for parent in (by_id[name] for name in task.parents if name in by_id):
+            if not parent.position.items() <= task.position.items():
+                raise unreadable(task.line, keys[0], "another position than its parent's")
+    placed = [task for task in leaves if task.position]
+    ranks = {key: _ranks(placed, key) for key in keys}
+
+    def place(task: Task) -> list[tuple[int, ...]]:
+        return [ranks[key].get(task.position.get(key, ""), ()) for key in keys]
+
+    return [[*level] for _, level in itertools.groupby(sorted(placed, key=place), place)]
+
+
+def _ranks(tasks: list[Task], key: str) -> dict[str, tuple[int, ...]]:
+    """Return what each value of a field sorts by: its number, or else its place in the file."""
+    tasks = [task for task in tasks if key in task.position]
+    numbers = {task.position[key]: _NUMBER.match(task.position[key]) for task in tasks}
+    if all(numbers.values()):
+        return {
+            value: (*map(int, found[1].split(".")), *found[2].encode()) for value, found in numbers.items() if found
+        }
+    ranks: dict[str, tuple[int, ...]] = {}
+    for value, run in itertools.groupby(tasks, lambda task: task.position[key]):
+        if value in ranks:
+            raise unreadable(next(run).line, key, f"{shorten(value, 80)!r}, whose place in the order is not clear")
+        ranks[value] = (len(ranks),)
+    return ranks
