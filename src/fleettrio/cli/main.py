@@ -19,6 +19,7 @@ from fleettrio import __version__
 from fleettrio._util.locations import SOCKET_VARIABLE
 from fleettrio.cli.common.arguments import ENCODING_HINT, takes_body
 from fleettrio.cli.common.group import Group
+from fleettrio.cli.common.limits import check_limits
 from fleettrio.cli.common.output import print_error, set_reader
 from fleettrio.cli.common.paths import DirectoryDeleted, working_directory
 from fleettrio.cli.common.streams import flush_or_drop, prepare_streams
@@ -199,14 +200,23 @@ def run(arguments: list[str], group: click.Command = cli, program: str = "fleett
     return code if isinstance(code, int) else 0
 
 
-def report_error(command: str, problem: BaseException) -> int:
+def report_error(command: str, arguments: list[str], problem: BaseException) -> int:
     """Handle an exception from `cli.quick` exactly as if click had run `command`, and return the exit code."""
 
     @click.command()
     def fail() -> None:
+        if command and isinstance(problem, CallFailed) and problem.reason == "bad-request":
+            check_limits(_parsed(command, arguments))  # `cli.quick` has left that to the daemon
         raise problem
 
     return run([], fail, f"fleettrio {command}")
+
+
+def _parsed(command: str, arguments: list[str]) -> click.Context:
+    root = click.Context(cli, info_name="fleettrio")
+    _, parser, rest = cli.resolve_command(root, [command, *arguments])
+    assert parser is not None
+    return parser.make_context(command, rest, root)
 
 
 def _error_hint(problem: FleetTrioError) -> str:

@@ -16,11 +16,11 @@ import os
 import sys
 
 from fleettrio._util.locations import SOCKET_VARIABLE, socket_path
-from fleettrio.cli.common.body import read_body
+from fleettrio.cli.common.body import read_body, split_recipients
 from fleettrio.cli.common.connect import connect_as
 from fleettrio.cli.common.paths import working_directory
 from fleettrio.cli.common.streams import prepare_streams
-from fleettrio.cli.messages.sending import conclude, report, send_message, send_reply, split_recipients
+from fleettrio.cli.messages.sending import conclude, report, send_message, send_reply
 from fleettrio.cli.messages.taking import MAX_TAKE, take_messages
 from fleettrio.client.light import LightClient
 
@@ -51,7 +51,7 @@ def exit_if_handled(command: str, arguments: list[str]) -> None:
     except BaseException as problem:  # noqa: BLE001 - `report_error` raises it again
         from fleettrio.cli.main import report_error
 
-        raise SystemExit(report_error(command, problem)) from None
+        raise SystemExit(report_error(command, arguments, problem)) from None
     os._exit(code)  # skip interpreter shutdown, which takes about as long as the request
 
 

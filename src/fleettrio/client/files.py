@@ -6,12 +6,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple, TypedDict
 
+import msgspec
+
 from fleettrio import schema
 from fleettrio._util.transfers import Call, FileError
 from fleettrio.client.effects import Operation
 from fleettrio.client.errors import CallFailed
 from fleettrio.client.pool import Pool
 from fleettrio.config.paths import Paths
+from fleettrio.errors import USAGE
+lazy from fleettrio.config.decoding import describe_error
 
 
 class AttachOptions(TypedDict, total=False):
@@ -54,6 +58,7 @@ class Files:
         """Upload the attachments and add them to `params`. Return the notes on the git work."""
         if wanted is None:
             return []
+        _check_before_upload(params)
 
         def work(call: Call) -> tuple[list[schema.files.Attachment], list[str]]:
             from fleettrio.attachments.outgoing import GitWork, upload_all
@@ -83,6 +88,15 @@ class Files:
                 return save(call, listed, to) if listed.files else []
 
         return (yield from self._pool.offload(work))
+
+
+def _check_before_upload(params: schema.Send | schema.Reply) -> None:
+    """Raise the error with which the daemon would refuse the message."""
+    try:
+        msgspec.json.decode(msgspec.json.encode(params), type=type(params))
+    except msgspec.ValidationError as problem:
+        hint = "correct the value and try again"
+        raise CallFailed(describe_error(problem), hint=hint, reason="bad-request", exit_code=USAGE) from None
 
 
 @contextlib.contextmanager

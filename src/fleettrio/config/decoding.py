@@ -22,11 +22,13 @@ _TYPES = {
     "null": "null",
 }
 _BOUNDS = {">": "above", ">=": "at least", "<": "below", "<=": "at most"}
-_LOCATION = re.compile(r"(?P<what>.+) - at `\$\.?(?P<place>[^`]*)`", re.DOTALL)
+_UNITS = {"str": "characters", "bytes": "bytes"}
+_LOCATION = re.compile(r"(?P<what>.+) - at (?:`key` in )?`\$\.?(?P<place>[^`]*)`", re.DOTALL)
 _TYPE = re.compile(r"Expected `(?P<wanted>[^`]+)`, got `(?P<got>[^`]+)`")
 _BOUND = re.compile(r"Expected `(?P<type>int|float)` (?P<sign>[<>]=?) (?P<bound>\S+)")
 _LENGTH = re.compile(r"Expected `(?P<type>\w+)` of length (?P<sign>[<>]=?) (?P<bound>\d+)")
-_CHOICE = re.compile(r"Expected `str` matching regex '\^\((?P<words>[\w|-]+)\)\$'")
+_CHOICE = re.compile(r"Expected `str` matching regex '\^\((?P<words>[\w|-]+)\)\??\$'")
+_PATTERN = re.compile(r"Expected `str` matching regex (?P<pattern>.+)")
 
 _fields_of = functools.cache(msgspec.structs.fields)  # it evaluates each annotation
 
@@ -39,7 +41,7 @@ def describe_error(problem: msgspec.ValidationError, name: str = "") -> str:
     message = str(problem)
     if found := _LOCATION.fullmatch(message):
         message, place = found["what"], found["place"]
-        name = f"{name}{'' if place.startswith('[') or not name else '.'}{place}"
+        name = f"{name}{place}" if place.startswith("[") else ".".join(filter(None, (name, place)))
     message = _requirement(message) if message.startswith("Expected") else message
     return f"{name}: {message}" if name else message
 
@@ -51,10 +53,12 @@ def _requirement(message: str) -> str:
         bound = f"{float(found['bound']):.15g}"
         return f"must be {_BOUNDS[found['sign']]} {bound}"
     if found := _LENGTH.fullmatch(message):
-        unit = "characters" if found["type"] == "str" else "entries"
+        unit = _UNITS.get(found["type"], "entries")
         return f"must have {_BOUNDS[found['sign']]} {found['bound']} {unit}"
     if found := _CHOICE.fullmatch(message):
-        return f"must be one of {found['words'].replace('|', ', ')}"
+        return f"must be one of {found['words'].strip('|').replace('|', ', ')}"
+    if found := _PATTERN.fullmatch(message):
+        return f"must match the regular expression {found['pattern']}"
     return f"is invalid: {message}"
 
 

@@ -12,6 +12,7 @@ from starlette.types import ASGIApp
 
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed
 from fleettrio.client.link import CALL_TIMEOUT_S
+from fleettrio.config.decoding import describe_error
 from fleettrio.dashboard.actions import REQUESTS, Action
 from fleettrio.dashboard.daemon import Daemon, Problem
 from fleettrio.dashboard.downloads import download
@@ -83,5 +84,7 @@ async def _read_action(request: Request) -> Action | Response:
                 text = f"the request is larger than {REQUEST_LIMIT} bytes"
                 return json_response(Problem("too-large", text, "send a shorter text"), 413)
         return msgspec.json.decode(data, type=Action)
+    except msgspec.ValidationError as error:
+        return json_response(Problem("bad-request", f"invalid request: {describe_error(error)}"), 400)
     except (msgspec.DecodeError, UnicodeDecodeError, ClientDisconnect) as error:
         return json_response(Problem("bad-request", f"invalid request: {error}"), 400)

@@ -57,3 +57,9 @@ def test_unidentified_caller_exits_3_with_token_hint(fleet: InProcessFleet) -> N
     done = fleet["alpha"].cli("send", "reader@beta", "hello", token="")
     assert done.code == 3
     assert "fleettrio token create" in done.err
+
+
+@pytest.mark.parametrize("extra", [(), ("--budget", "5")], ids=["quick", "click"])
+def test_value_past_a_limit_exits_2_and_names_the_option(fleet: InProcessFleet, extra: tuple[str, ...]) -> None:
+    done = fleet["alpha"].cli("send", "reader@beta", "hello", "--key", "k" * 257, *extra)
+    assert (done.code, done.err.splitlines()[0]) == (2, "error: --key has 257 characters, but the limit is 256")

@@ -36,6 +36,15 @@ def test_request_and_reply_carry_files(host, background, connect, log, tmp_path)
     assert caller.wait(task.id).files == reply.files == tuple(caller.history()[-1].files)
 
 
+def test_argument_past_its_limit_is_named_before_anything_is_uploaded(host, connect, log, monkeypatch):
+    caller = connect(host)
+    monkeypatch.setattr("fleettrio.attachments.outgoing.upload_all", lambda *_: pytest.fail("uploaded"))
+    for attach in ([], [log]):
+        with pytest.raises(fleettrio.CallFailed, match="key: must have at most 256 characters") as refused:
+            caller.send(caller.address, "hi", key="k" * 257, attach=attach)
+        assert (refused.value.reason, refused.value.exit_code) == ("bad-request", 2)
+
+
 def test_map_attaches_the_files_to_every_item(host, background, connect, log):
     caller, worker = connect(host), connect(host)
     replies = caller.map(worker.address, ["one", "two"], attach=[log])

@@ -40,6 +40,11 @@ def test_wording_of_validation_errors(snapshot) -> None:
         (Annotated[int, msgspec.Meta(le=9)], 11),
         (Annotated[str, msgspec.Meta(max_length=2)], "abc"),
         (Annotated[str, msgspec.Meta(pattern="^(idle|now)$")], "soon"),
+        (Annotated[str, msgspec.Meta(pattern="^(auto|nag)?$")], "soon"),
+        (Annotated[str, msgspec.Meta(pattern="^[a-z]+$")], "1"),
+        (Annotated[bytes, msgspec.Meta(max_length=2)], b"abc"),
+        (Annotated[list[int], msgspec.Meta(max_length=1)], [1, 2]),
+        (dict[Annotated[str, msgspec.Meta(max_length=2)], int], {"abc": 1}),
     ]:
         with pytest.raises(msgspec.ValidationError) as problem:
             msgspec.convert(value, kind)

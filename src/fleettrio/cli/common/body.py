@@ -20,6 +20,12 @@ BODY_LIMIT = MAX_BODY_BYTES
 _IDLE_INPUT_S = 0.5
 
 
+def split_recipients(arguments: Sequence[str], *, has_file: bool) -> tuple[list[str], str | None]:
+    """Split positional arguments into recipients, which commas also separate, and the body, if it is among them."""
+    names, body = (arguments, None) if has_file or len(arguments) == 1 else (arguments[:-1], arguments[-1])
+    return [name for argument in names for part in argument.split(",") if (name := part.strip())], body
+
+
 def read_body(argument: str | None, file: str | None, can_attach: bool = False) -> bytes:
     """Read the body from `file`, `argument` or standard input (for `-`, or if neither is given).
 

@@ -9,6 +9,7 @@ import click
 
 from fleettrio.cli.common.arguments import normalise
 from fleettrio.cli.common.ignored import warn_about_ignored_options
+from fleettrio.cli.common.limits import check_limits
 
 
 class SectionedCommand(click.Command):
@@ -31,7 +32,7 @@ class Group(click.Group):
     """A command group that never truncates summaries and suggests a command for a mistyped name.
 
     It accepts `help COMMAND` for `COMMAND --help`, and `ls` for `list`. It also normalises the arguments of its
-    commands, and warns about options that have no effect.
+    commands, checks their limits, and warns about options that have no effect.
     """
 
     synonyms: Mapping[str, str] = MappingProxyType({})
@@ -79,12 +80,13 @@ class Group(click.Group):
         name, command, args = super().resolve_command(ctx, args)
         if command is None or isinstance(command, click.Group) or ctx.resilient_parsing:
             return name, command, args
-        return name, _with_warnings(command), normalise(command, click.Context(command, ctx, name), args)
+        return name, _with_checks(command), normalise(command, click.Context(command, ctx, name), args)
 
 
-def _with_warnings(command: click.Command) -> click.Command:
+def _with_checks(command: click.Command) -> click.Command:
     def callback(**params: Any) -> Any:
         assert command.callback is not None
+        check_limits(click.get_current_context())
         warn_about_ignored_options(click.get_current_context())
         return command.callback(**params)
 

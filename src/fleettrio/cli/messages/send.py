@@ -12,7 +12,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from fleettrio.cli.common.body import read_body
+from fleettrio.cli.common.body import read_body, split_recipients
 from fleettrio.cli.common.connect import connect, try_connect
 from fleettrio.cli.common.group import SectionedCommand
 from fleettrio.cli.common.ignored import given_options
@@ -36,7 +36,6 @@ from fleettrio.cli.messages.sending import (
     send_fields,
     send_message,
     send_reply,
-    split_recipients,
     submit,
 )
 from fleettrio.client.connection import CallFailed, Client

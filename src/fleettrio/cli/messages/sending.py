@@ -29,12 +29,6 @@ _LONG_WAIT_S = 3_600.0
 """Less than the default lifetime of a message, unless it is to be delivered now."""
 
 
-def split_recipients(arguments: Sequence[str], *, has_file: bool) -> tuple[list[str], str | None]:
-    """Split positional arguments into recipients, which commas also separate, and the body, if it is among them."""
-    names, body = (arguments, None) if has_file or len(arguments) == 1 else (arguments[:-1], arguments[-1])
-    return [name for argument in names for part in argument.split(",") if (name := part.strip())], body
-
-
 def send_fields(
     *,
     no_reply: bool = False,

@@ -14,6 +14,7 @@ from fleettrio.daemon.mcp.formatting import report, with_warnings
 from fleettrio.daemon.mcp.message_tools import fetch
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxRows
+from fleettrio.schema.base import Line
 from fleettrio.transports.text.sanitise import one_line
 
 _MAX_PREVIEWS = 3
@@ -22,10 +23,10 @@ _MAX_PREVIEWS = 3
 class MsgSendArgs(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Arguments of `msg_send`."""
 
-    to: str = ""
+    to: Line = ""
     body: Text
     kind: Literal["directive", "handoff", "warning", "reply", "ack"] = "directive"
-    reply_to: Annotated[str, Meta(description="for kind=reply: the message id")] = ""
+    reply_to: Annotated[Line, Meta(description="for kind=reply: the message id")] = ""
     when: When = "idle"
     expires_s: ExpiresS = 0
     claim: str = ""

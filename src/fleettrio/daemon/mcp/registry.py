@@ -93,8 +93,18 @@ class Tool:
 
 
 def _shortened(part: dict[str, Any]) -> dict[str, Any]:
-    """Remove what only costs tokens from a property's schema: the description has the default, and zero is obvious."""
-    return {key: value for key, value in part.items() if key != "default" and (key, value) != ("minimum", 0)}
+    """Remove what only costs tokens from a property's schema.
+
+    The description has the default, a minimum of zero is obvious, and no sensible text reaches the longest length.
+    """
+    kept = {key: value for key, value in part.items() if key not in ("default", "maxLength")}
+    if kept.get("minimum") == 0:
+        del kept["minimum"]
+    if "items" in kept:
+        kept["items"] = _shortened(kept["items"])
+    if "anyOf" in kept:
+        kept["anyOf"] = [*map(_shortened, kept["anyOf"])]
+    return kept
 
 
 def _find_surrogate(value: Any, name: str = "") -> str:

@@ -86,3 +86,20 @@ def test_bundled_tool_table_is_up_to_date() -> None:
 @pytest.mark.parametrize("to", ["a, b@c", ["a", "b@c"], '["a", "b@c"]', "a,b@c"])
 def test_recipient_lists_are_accepted_in_several_formats(to: str | list[str]) -> None:
     assert parse_recipients(find_tool("fleet_send", "").read({"to": to, "text": "x"}).to) == ["a", "b@c"]
+
+
+@pytest.mark.parametrize(
+    ("tool", "others", "name"),
+    [
+        ("fleet_reply", {"text": "x"}, "id"),
+        ("fleet_poll", {}, "from"),
+        ("fleet_send", {"text": "x"}, "to"),
+        ("fleet_send", {"text": "x"}, "coord"),
+        ("fleet_send", {"texts": ["x"], "attach": ["a"]}, "key"),
+        ("fleet_stop", {}, "target"),
+    ],
+)
+def test_argument_past_its_limit_is_named_and_the_limit_costs_no_tokens(tool, others, name):
+    with pytest.raises(Refusal, match=f"^{tool}: {name}: must have at most 256 characters$"):
+        find_tool(tool, "").read(others | {name: "x" * 257})
+    assert "maxLength" not in str(find_tool(tool, "").schema)

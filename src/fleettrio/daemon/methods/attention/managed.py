@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 import trio
 
+from fleettrio.config.decoding import describe_error
 from fleettrio.core.state.recent import Recent
 from fleettrio.daemon.methods.attention.wording import unreached
 from fleettrio.daemon.runtime.executor import Executor
@@ -148,7 +149,8 @@ class ManagedHosts:
         try:
             params = msgspec.json.decode(call.params, type=METHODS[call.method][0])
         except (msgspec.MsgspecError, UnicodeError, RecursionError) as problem:
-            text = f"{me.host} does not accept this request: {one_line(str(problem), 200)}"
+            cause = describe_error(problem) if isinstance(problem, msgspec.ValidationError) else str(problem)
+            text = f"{me.host} does not accept this request: {one_line(cause, 200)}"
             raise CallError(
                 USAGE, "bad-request", text, f"check the request, or update fleettrio on {me.host}"
             ) from None

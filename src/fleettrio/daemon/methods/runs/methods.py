@@ -13,6 +13,7 @@ import trio
 
 from fleettrio._util.answers import shorten
 from fleettrio._util.phrases import counted
+from fleettrio.config.decoding import describe_error
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.agents.launch.launcher import resolve_cwd
 from fleettrio.daemon.agents.spawning import LaunchRunner
@@ -282,6 +283,9 @@ def _read(path: Path) -> runs.RunRequest:
     try:
         with path.open("rb") as file:
             request = msgspec.msgpack.decode(file.read(runs.MAX_REQUEST_BYTES), type=runs.RunRequest)
+    except msgspec.ValidationError as error:
+        text = f"the run's description is invalid: {describe_error(error)}"
+        raise CallError(USAGE, "malformed", text, "correct the value and try again") from None
     except (FileNotFoundError, msgspec.DecodeError) as error:
         raise CallError(USAGE, "malformed", f"the run's description is invalid: {error}", "upload it again") from None
     if {"/", "//", "..", ".git"}.intersection(PurePosixPath(request.folder).parts):
