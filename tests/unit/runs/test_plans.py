@@ -275,7 +275,6 @@ def test_the_longest_chain_can_run_backwards():
     [
         ("## Notes\n- [ ] Stray\n" + TWO, 2),
         (TWO + "## Out of scope\n- [ ] Stray", 7),
-        (TWO + "## Task 3: C (skipped)\n- [ ] Stray", 7),
         ("- [ ] A\n- [ ] B\n\nDeferred:\n- [ ] C", 5),
         (STEPS.replace("[ ]", "[x]") + "- [ ] Stray", 13),
         (TWO + "```\n## Task 3: C", 6),
@@ -293,11 +292,12 @@ def test_what_may_be_lost_is_named_in_a_warning(text, line):
         ("- [ ] Stray\n" + TWO, 1),
         ("## Prerequisites\n- [x] Agreed\n- [ ] Stray\n" + PHASES, 3),
         ("- [ ] Stray\n\n" + STEPS, 1),
+        ("# Release notes\n- [ ] Stray\n" + TWO, 2),
         (TWO.format("- [x] a") + "- [x] b\n## Release\n- [ ] Stray", 8),
         ("- [ ] A\n- [ ] B\n- [ ] C\n- [ ] D\n\n<details>\n- [ ] E\n</details>", 7),
         ("- [ ] Add coupons\n\n> [!todo]\n> - [ ] Fix the tax", 4),
     ],
-    ids=["above", "section", "steps", "finished", "html", "callout"],
+    ids=["above", "section", "steps", "title", "finished", "html", "callout"],
 )
 def test_an_open_checkbox_that_no_task_has_is_refused(text, line):
     with pytest.raises(TaskFileError, match=rf"^line {line} has an open checkbox that no task has$"):

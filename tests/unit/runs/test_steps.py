@@ -28,6 +28,7 @@ def chain(count):
         "- [ ] 1. A\n- [ ] **2.** B",
         "- [ ] 1.1 A\n- [ ] 1.2 B",
         "- a) A\n- b) B",
+        "1.Add A\n2.Add B",
         "- Step 1: A\n- Step 2: B",
         "Step 1: Add A\nStep 2: Add B",
         "## Server\n1. [ ] A\n## Client\n1. [ ] B",
@@ -76,6 +77,7 @@ def test_a_checkbox_counts_behind_several_markers(marker):
         (PHASES.replace("## Phase 2", "## Phase 1b: Command\nAdd the command.\n## Phase 2"), 1),
         (PHASES + "## Phase 3: Command\nNo new dependencies are needed.\nAdd the command.", 2),
         (PHASES + "## Phase 3: Command\nNo setup is needed. Add the command.", 2),
+        ("# Backlog\n" + PHASES + "## Phase 3: Command\nAdd the command.", 2),
         (PHASES + "# Phase 3: Add the command", 2),
         (PHASES + "## Final Phase\nAdd the command.", 2),
         (NUMBERS + "## 3. Command\nAdd the command.", 2),
@@ -114,6 +116,7 @@ def test_other_prose_is_no_step(text):
         "No set-up is needed: the project exists.",
         "**Purpose**: No new tasks for this feature",
         "Nothing to do.",
+        "This phase needs no work.",
         "N/A",
         "**Status**: ✅ Already done (see the last plan)\n\n- Test data exists",
     ],
@@ -124,14 +127,30 @@ def test_a_phase_that_needs_no_work_is_left_out_and_named(words):
 
 
 @pytest.mark.parametrize(
+    "words",
+    [
+        "No setup is needed. Show the total.",
+        "Show the total.\nNo further work is needed.",
+        "No changes are needed for Linux; Windows lacks the total.",
+        "None of the pages has a total.",
+        "Done: when the total shows",
+    ],
+)
+def test_a_phase_that_only_lacks_one_kind_of_work_is_a_step(words):
+    assert predecessors(read(f"{PHASES}## Phase 3: Total\n{words}")) == chain(3)
+
+
+@pytest.mark.parametrize(
     "title",
     [
         "Task 2: ~~Drop the cache~~ SKIPPED",
+        "~~Task 2~~: <del>Drop the cache</del>",
         "Task 2: ~~Drop the cache~~",
         "~~Task 2: Drop the cache~~ (moved to the next plan)",
         "Task 2: Drop the cache SKIPPED",
         "Task 2: Drop the cache (cancelled)",
         "Task 2: Drop the cache (Deferred to the next release)",
+        "[SKIPPED] Task 2: Drop the cache",
         "Task 2: [REMOVED] Drop the cache",
         "Task 2: Drop the cache — WON'T DO",
         "Task 2: Drop the cache ❌ CANCELLED",
@@ -143,6 +162,7 @@ def test_a_withdrawn_step_is_not_sent(title, body):
     found = read(THREE.format(f"{title}\n{body}"))
     assert order(found) == {"Task 1: Table": [], "Task 3: Page": [1]}
     assert not any("Delete it" in task.text for task in found.tasks)
+    assert found.warnings[0] == "a withdrawn step is left out, at line 3"
 
 
 @pytest.mark.parametrize(
@@ -151,7 +171,7 @@ def test_a_withdrawn_step_is_not_sent(title, body):
         "Task 2: Use ~~Redis~~ PostgreSQL",
         "Task 2: ~~Use Redis~~ Use PostgreSQL",
         "Task 2: Mark the order as SKIPPED",
-        "Task 2: Handle CANCELLED",
+        "Task 2: Add the state: CANCELLED",
         "Task 2: Add a filter (cancelled orders)",
         "Task 2: Replace the old call (removed in 3.0)",
         "Task 2: Orders - Cancelled",

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from fleettrio.runs.reading.graph import warning
 from fleettrio.runs.reading.labels import Part, Section, Steps, labelled_sections
-from fleettrio.runs.reading.marks import ASIDE, EXCLUDED, NO_WORK, needs_no_work
+from fleettrio.runs.reading.marks import ASIDE, EXCLUDED, NO_WORK
 from fleettrio.runs.reading.outline import Outline
 from fleettrio.runs.reading.task_file import VERB
 
@@ -14,14 +14,29 @@ _REQUEST = re.compile(rf"(?im)(?:^[^\w\n]*|[.;:,] | [-–—] |\b(?:but|just|onl
 """A clause that asks for work."""
 _LATER = re.compile(r"(?i)\W*(?:future|later|backlog|ideas)\b|.*(?:\((?:future|later)\b|out.of.scope)")
 _OVERVIEW = re.compile(r"(?i)[\W\d]*(?:overview|summary|dependencies|appendix|timeline)\W*$")
+_SET_UP = re.compile(r"(?i)set.?up|foundation|prerequisite")
+_ALL = r"(?:(?: (?:for|in) this \w+| here)?(?:\W*$|[.:] | [-–—(])|, (?:as|because|since) )"
+"""The end of a statement that holds for the whole step."""
+_NEEDED = r"(?: is| are)?(?: needed| required| necessary)?"
+_NO_WORK = (
+    rf"no (?:new |further |additional |code |implementation |foundational )?(?:work|tasks?|actions?|changes){_NEEDED}",
+    r"(?:this \w+|it) (?:needs|requires|has) no (?:work|tasks|changes)",
+    rf"(?:there is )?nothing(?: to do| to set up)?{_NEEDED}",
+    rf"none{_NEEDED}|not (?:applicable|needed|required)|n/a|skipped",
+    r"already (?:done|completed?)(?: (?:from|in) .*)?",
+)
+_STATEMENT = re.compile(rf"(?i)\W*(?:(?:purpose|status|note)\W+)?(?:{'|'.join(_NO_WORK)}){_ALL}")
+_NO_SET_UP = re.compile(rf"(?i)\W*(?:purpose\W+)?no (?:[\w-]+ ){{0,2}}(?:set-?up|prerequisites){_NEEDED}{_ALL}")
+_FINISHED = re.compile(r"(?i)\W*status\W+(?:already )?(?:done|completed?)(?:\W*$| from | in | \(| [-–—] )")
 
 
 def with_further_steps(outline: Outline, steps: Steps) -> tuple[Steps, list[str]]:
     """Return all the steps, and a warning about those that say that they need no work."""
-    set_aside = outline.lines_under(EXCLUDED, _LATER)
+    parts = [part for part in steps.parts if part.is_step]
+    set_aside = outline.lines_under((EXCLUDED, _LATER), {part.start for part in parts})
     further: list[Part] = []
     idle = []
-    for section in _candidates(outline, [part for part in steps.parts if part.is_step]):
+    for section in _candidates(outline, parts):
         is_inside = further and section.start < further[-1].end
         if is_inside or section.start in set_aside:
             continue
@@ -71,10 +86,18 @@ def _is_remark(title: str) -> bool:
 
 
 def _has_no_work(outline: Outline, section: Section) -> bool:
-    """Return whether a section says that it needs no work, and either has that as its status or asks for none."""
-    first = (outline.lines[at] or "" for at in outline.first_lines(section.start, section.end))
-    statements = [*filter(needs_no_work, first)]
-    if section.box is not None or not statements:
+    """Return whether a section says that it needs no work. In doubt, it needs some."""
+    if section.box is not None:
         return False
-    is_status = any(re.match(r"(?i)\W*status\b", line) for line in statements)
-    return is_status or not _REQUEST.search(outline.text(section.start + 1, section.end))
+    first = [
+        re.sub(r"[*_]", "", outline.lines[at] or "")[:500] for at in outline.first_lines(section.start, section.end)
+    ]
+    if any(map(_FINISHED.match, first)):
+        return True
+    if _REQUEST.search(outline.text(section.start + 1, section.end)):
+        return False
+    opening = first[:2] if first and first[0].lower().startswith("purpose") else first[:1]
+    remarks = re.findall(r"\(([^()]*)\)", section.title)
+    if any(map(_STATEMENT.match, (*remarks, *opening))):
+        return True
+    return bool(_SET_UP.search(section.title)) and any(map(_NO_SET_UP.match, opening))

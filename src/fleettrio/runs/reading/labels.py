@@ -9,7 +9,7 @@ from typing import NamedTuple
 from fleettrio.runs.reading.outline import MARKER, Outline
 from fleettrio.runs.reading.task_file import Unclear
 
-_DECORATION = re.compile(r"(?::\w+:|\[[xX]\]|[\W_])*")
+_DECORATION = re.compile(r"(?::\w+:|\[(?:[xX]|SKIPPED|CANCELL?ED)\]|[\W_])*")
 _NUMBER = r"#?[a-z]?-?\d+[a-z]?(?:\.\d+[a-z]?)*"
 _KIND = re.compile(rf"(?i)(task|step|phase)\s+{_NUMBER}|\d+[a-z]?\\?\.(?!\d)")
 _KIND_WORD = r"((?i:task|step|phase|fase|faza|фаза|阶段|階段|フェーズ))"

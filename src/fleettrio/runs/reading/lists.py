@@ -18,7 +18,8 @@ _AFTER = re.compile(rf"(?i)\s*(?:{MARKER}\s+)?[*_]*After[*_]*:(.*)")
 _POSITIONS = re.compile(r"(?:[\s,;*_]|and\b|#?\d{1,9}\.?(?![^\s,;*_]))*")
 _COUNTERS = (
     r"\d{1,2}(?:\\?[.):]|(?:\.\d+)+\.?| [-–—])[*_]* ",
-    r"[a-z]\) ",
+    r"\d{1,2}[.、)][^\W\d]",
+    r"[a-z][.)] ",
     r"(?:step|phase) #?\d+\b",
     r"(?:step|task)(?: #?\d+)?[*_]*:",  # Conductor's `Task:` has no number
 )

@@ -2,6 +2,8 @@
 
 import re
 
+_MAX_TITLE = 500
+"""The patterns of a remark would take long on a much longer one."""
 _TITLE = r"(?i)[\W\d]*(?:{})(?: \(.*\))?\W*$"
 _EXCLUDED = r"out.of.scope|non.?goals|not (?:doing|planned|in scope)|won.?t (?:do|fix)|deferred|postponed|cancell?ed"
 EXCLUDED = re.compile(_TITLE.format(_EXCLUDED))
@@ -30,20 +32,11 @@ _GONE = rf"(?:{_WITHDRAWN}|dropped|removed|obsolete|superseded|abandoned|n/a)"
 """The further words also describe what a task is about, so they count only where they stand out."""
 _REASON = r"(?: *[-–—:] .*| (?:to|by|in|until|for|because|now)\b.*)?"
 _REMARK = re.compile(r"[(\[]([^()\[\]]{1,200})[)\]](?![(\[])")
-_LAST_PART = re.compile(r"(?:[-–—:] |[❌🚫⛔⏭]\W*)(?=([A-Z].*))")
-_STRUCK = re.compile(r"[*_]*~~(?:(?!~~).)+~~(.*)")
+_LAST_PART = re.compile(r"(?:[-–—] |[❌🚫⛔⏭]\W*)(?=([A-Z].*))")
+_STRUCK = re.compile(r"[*_]*(?:~~(?:(?!~~).)+~~[ :]*|<(?:del|s)>[^<]+</(?:del|s)>)+(.*)")
 _AFTER_STRIKE = re.compile(rf"(?i)\W*(?:$|(?:{_GONE}|{_DONE}|skip|moved|merged|duplicate|no longer)\b)")
 _WITHDRAWN_STATUS = re.compile(
     rf"(?i:\W*status\W*{_GONE}\b{_REASON})\W*|(?![-+ ])\W*(?:SKIPPED|CANCELL?ED)(?:\W*|: .*)"
-)
-_NEEDS_NO_WORK = re.compile(
-    r"(?i)\W*(?:(?:purpose|status|note)\W+)?(?:"
-    r"no (?:[\w-]+ ){0,2}(?:work|set-?up|tasks?|steps?|actions?|prerequisites)(?: (?:is|are))?"
-    r"(?: (?:needed|required|necessary)\b| (?:for|in) this\b| here\b|\W*$| [-–—(])"
-    r"|no (?:new |code |further )?changes (?:are )?(?:needed|required|necessary)"
-    r"|nothing (?:is )?(?:to do|to set up|needed|required)"
-    rf"|(?:none(?: needed| required)?|not applicable|{_WITHDRAWN}|n/a|(?:already )?{_DONE})(?:\W*$|[.:]| [-–—(]| from)"
-    r")"
 )
 
 
@@ -71,6 +64,7 @@ def is_struck(title: str) -> bool:
 
 def is_withdrawn(title: str) -> bool:
     """Return whether a step's title has a remark such as `(cancelled)` or `- SKIPPED`."""
+    title = title[-_MAX_TITLE:]
     remarks = _REMARK.findall(title)
     if any(re.fullmatch(rf"(?i)(?:{_WITHDRAWN}){_REASON}", remark) for remark in remarks):
         return True
@@ -78,15 +72,10 @@ def is_withdrawn(title: str) -> bool:
         found = re.fullmatch(rf"(?i)({_GONE})(?:{_REASON}| \(.*\))\W*", remark)
         if found and found[1].isupper():
             return True
-    rest = title.removesuffix("SKIPPED")
+    rest = re.sub(r"SKIPPED$| [-–—] [Ss]kipped$", "", title)
     return rest != title and not rest.isupper() and not _NO_MARK.search(rest[-30:])
 
 
 def is_withdrawn_status(line: str) -> bool:
     """Return whether a line only says that a step is not to be done."""
     return bool(_WITHDRAWN_STATUS.fullmatch(line.replace("*", "")))
-
-
-def needs_no_work(line: str) -> bool:
-    """Return whether a line opens with words such as `No set-up is needed` or `Already done`."""
-    return bool(_NEEDS_NO_WORK.match(re.sub(r"[*_]", "", line[:200])))

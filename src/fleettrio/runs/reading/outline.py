@@ -4,7 +4,7 @@ import bisect
 import itertools
 import re
 import textwrap
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
@@ -84,23 +84,23 @@ class Outline:
             following[level:] = [at] * (7 - level)
         return ends[::-1]
 
-    def lines_under(self, *titles: re.Pattern[str]) -> set[int]:
-        """Return the lines of the sections that have one of these titles."""
+    def lines_under(self, titles: Sequence[re.Pattern[str]], tasks: set[int]) -> set[int]:
+        """Return the lines of the sections with one of these titles, unless they have a line of `tasks`."""
         sections = zip(self.headings, self.ends(), strict=True)
         found = (range(each.at, end) for each, end in sections if any(title.match(each.text) for title in titles))
-        return {at for lines in found for at in lines}
+        return {at for lines in found if tasks.isdisjoint(lines) for at in lines}
 
-    def check_boxes(self, sent: Container[int], excluded: Container[int]) -> list[str]:
+    def check_boxes(self, sent: set[int], excluded: Container[int]) -> list[str]:
         """Refuse an open box that no task has, or return a warning if the file says that it is no work.
 
-        `sent` has the lines of the tasks, and `excluded` those that are no work apart from their headings. A quoted
+        `sent` has the lines of the tasks, and `excluded` those that are no work under any heading. A quoted
         box may be meant too. Raises `TaskFileError`.
         """
         lines = ((at, line) for at, line in enumerate(self.lines) if line and at not in self.code)
         quoted = (_box(at, line.lstrip("> ")) for at, line in lines if at in self.quoted or line.lstrip()[0] == ">")
         boxes = (*self.boxes, *filter(None, quoted))
         unsent = sorted(box.at for box in boxes if box.is_open and box.at not in sent)
-        no_work = self.lines_under(NO_WORK, ASIDE) if unsent else set()
+        no_work = self.lines_under((NO_WORK, ASIDE), sent) if unsent else set()
         if lost := [at + 1 for at in unsent if at not in no_work and at not in excluded]:
             others = f"; also at line {named([*map(str, lost[1:])])}" if lost[1:] else ""
             hint = 'move it into a task, tick it, or put it under a heading such as "Notes" or "Out of scope"'

@@ -27,9 +27,9 @@ def read_steps(outline: Outline, steps: Steps, path: str) -> Reading:
     starts = [*(heading.at for heading in outline.headings if heading.at >= spans[-1][1]), len(outline.lines)]
     has_work = (span for span in itertools.pairwise(starts) if any(box.is_open for box in outline.boxes_in(*span)))
     closing = {start: end for start, end in has_work if sent and not EXCLUDED.match(outline.lines[start] or "")}
-    lines = {at for span in (sent | closing).items() for at in range(*span)}
-    withdrawn = {at for part, _ in spans if _is_withdrawn(outline, part) for at in range(part.start, part.end)}
-    warnings += outline.check_boxes(lines, withdrawn)
+    withdrawn = {part.start: min(part.end, end) for part, end in spans if _is_withdrawn(outline, part)}
+    warnings += warning("a withdrawn step is left out, at line", [str(start + 1) for start in withdrawn])
+    warnings += outline.check_boxes(_lines_of(sent | closing), _lines_of(withdrawn))
     names = [repr(heading.text) for heading in outline.headings if heading.at in closing]
     warnings += warning("the last step also gets what has checkboxes but no step's label:", names)
     if outline.unclosed is not None:
@@ -42,6 +42,10 @@ def read_steps(outline: Outline, steps: Steps, path: str) -> Reading:
 def _spans(parts: list[Part]) -> list[tuple[Part, int]]:
     """Return each step with its end."""
     return [*zip(parts, [*(part.start for part in parts[1:]), parts[-1].end], strict=True)]
+
+
+def _lines_of(ends: dict[int, int]) -> set[int]:
+    return {at for span in ends.items() for at in range(*span)}
 
 
 def _entries(
