@@ -44,11 +44,13 @@ def read(file: str, data: bytes, place: Place, *, as_list: bool, in_order: bool)
         raise TaskFileError(0, text, "commit the file")
     for warning in found.warnings:
         warn(f"{label}: {warning}")
-    if not found.tasks and found.ticked and found.format != "list":
-        raise TaskFileError(0, f"{label} is a plan with no open task", "add a task, or open a finished one again")
-    if not found.tasks:
-        raise TaskFileError(0, f"{label} has no unticked task" if found.ticked else f"{label} has no task")
-    return found
+    if found.tasks:
+        return found
+    if not found.ticked:
+        raise TaskFileError(0, f"{label} has no task", "add one")
+    if found.finished == len(found.ticked):
+        raise TaskFileError(0, f"every task in {label} is finished", "add a task, or open a finished one again")
+    raise TaskFileError(0, f"{label} has no open task", "add a task, or open one that is finished or left out")
 
 
 def list_keys(data: bytes) -> list[str]:

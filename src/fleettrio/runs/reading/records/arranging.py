@@ -44,7 +44,7 @@ def left_out(tasks: list[Task]) -> list[str]:
         if task.state != "postponed" or (task.status.progress is Progress.OPEN and not task.is_group):
             continue
         name = next(iter(task.names.values()), shorten(task.title, 40))
-        cause = task.kind if task.status.progress is Progress.OPEN else task.status.word
+        cause = (task.kind or "group") if task.status.progress is Progress.OPEN else task.status.word
         names.append(f"{name} in line {task.line} ({cause})")
     return warning("left out, because of their status or type:", names)
 

@@ -24,7 +24,7 @@ def follow_families(tasks: list[Task]) -> list[str]:
             task.state = "postponed"
     ready = [task for task in tasks if task.state == "open"]
     bits = {task.id: 2 << n for n, task in enumerate(ready)}
-    order = _parents_first(live)
+    order = parents_first(live)
     below = dict.fromkeys(parents, 0)
     work = {}  # what a record stands for as a blocker
     for task in reversed(order):
@@ -46,7 +46,8 @@ def follow_families(tasks: list[Task]) -> list[str]:
     return warning("left out, because they are not ready:", held)
 
 
-def _parents_first(live: dict[str, Task]) -> list[Task]:
+def parents_first(live: dict[str, Task]) -> list[Task]:
+    """Return records, given by their ids, with each after its parents. Raises `TaskFileError`."""
     sorter = graphlib.TopologicalSorter({name: task.parents for name, task in live.items()})
     try:
         return [live[name] for name in sorter.static_order() if name in live]

@@ -11,6 +11,8 @@ from fleettrio.runs.reading.records.record import Record
 
 class Meaning(Enum):
     TITLE = auto()
+    TOPIC = auto()
+    """The title of a record that has neither a title nor a description. Otherwise it is often a category."""
     BODY = auto()
     DETAILS = auto()
     ID = auto()
@@ -46,7 +48,8 @@ def _flags(words: str) -> str:
 # part of a task's key, so add names only at the end.
 _NAMES = {
     Meaning.TITLE: """title, summary, task, task name, todo, subject, content, action item, name, issue, story,
-        task title, issue title, story title, card name, item name, feature name""",
+        task title, issue title, story title, card name""",
+    Meaning.TOPIC: "item, item name, work item, action, activity, user story, feature, feature name, deliverable",
     Meaning.BODY: "body, text",
     Meaning.DETAILS: "description, desc, details, notes, task description, card description",
     Meaning.ID: """number, id, n, key, identifier, task id, issue key, issue id, iid, #, no, task number, task no,
@@ -73,11 +76,12 @@ _NAMES = {
         blocking dependencies, outward issue link blocks""",
     Meaning.POSITION: """phase, phase number, stage, wave, step, step number, step no, step #, order, execution order,
         implementation order, sequence, sequence number, seq""",
-    Meaning.PARENT: """parent, parent id, parent key, parent task, parent task id, parent issue, parent issue url,
-        parent item, parent link, part of, subtask of, epic, epic id, epic key, epic link, custom field epic link""",
+    Meaning.PARENT: """parent, parent task, parent issue, parent item, parent link, part of, subtask of, epic, epic id,
+        epic key, epic link, epic name, custom field epic link""",
     Meaning.SUBTASKS: "subtasks, sub issues, sub items, children, child ids, checklist",
     Meaning.TASKS: "tasks, todos, stories, user stories, issues, tickets, items, work items, features, epics, phases",
 }
+_PARENT_ID = re.compile(r"parent\w*(?:id|key|number|name|title|url)")
 _INNER = ("fields", "properties", "node", "content")
 """Where APIs put the fields of a record."""
 _NOISE = re.compile(r"self|id|colou?r|.+ (?:urls?|id)")
@@ -101,8 +105,11 @@ _MEANINGS = {
 }
 
 
+@functools.lru_cache(maxsize=4096)
 def meaning_of(key: str) -> Meaning:
-    return _MEANINGS.get(compact(key), (Meaning.OTHER, 0))[0]
+    if _PARENT_ID.fullmatch(name := compact(key)):
+        return Meaning.PARENT
+    return _MEANINGS.get(name, (Meaning.OTHER, 0))[0]
 
 
 def rank_of(key: str) -> int:
@@ -156,7 +163,9 @@ def is_task(keys: Iterable[str], *, is_listed: bool = False) -> bool:
         return True
     if "name" in names and is_listed and meanings & {Meaning.AFTER, Meaning.TASKS, Meaning.SUBTASKS}:
         return True
-    return bool(names & {"description", "taskdescription"}) and (has_state or is_listed)
+    if names & {"description", "taskdescription"} or Meaning.TOPIC in meanings:
+        return has_state or is_listed
+    return "step" in names and has_state and is_listed
 
 
 def unwrapped(value: object) -> object:

@@ -1,7 +1,7 @@
 """Find the records that a dependency or a parent names."""
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -43,7 +43,8 @@ class Index:
         for (_, name), task in sorted(self._by_field.items(), key=lambda item: rank_of(item[0][0])):
             self._by_id.setdefault(_folded(name), task)
         # A name that several records share is no name.
-        others = [(_folded(name), task) for task in tasks for name in {*_other_names(task)} if name]
+        keys = _further_ids(tasks)
+        others = [(name, task) for task in tasks for name in {*map(_folded, _other_names(task, keys))} if name]
         counts = Counter(name for name, _ in others)
         self._by_name = {name: task for name, task in others if counts[name] == 1}
 
@@ -134,8 +135,21 @@ def _is_far_end(key: str, meaning: Meaning) -> bool:
     return meaning_of(compact(key).removesuffix("id")) is meaning
 
 
-def _other_names(task: Task) -> Iterator[str]:
+def _further_ids(tasks: list[Task]) -> set[str]:
+    """Return the fields such as "External ID" in which each record has a value of its own."""
+    values = defaultdict[str, set[str]](set)
+    for task in tasks:
+        for key, value in task.fields.of(Meaning.OTHER):
+            if spaced(key).rpartition(" ")[2] in ("id", "key", "code", "ref", "number") and scalar(value):
+                values[key].add(scalar(value))
+    return {key for key, found in values.items() if len(found) == len(tasks)}
+
+
+def _other_names(task: Task, further_ids: set[str]) -> Iterator[str]:
     yield task.title
+    for key, value in task.fields.all:
+        if key in further_ids or (task.is_group and compact(key) == "epicname"):
+            yield scalar(value)
     yield from task.position.values()
     yield from _ids_of_parts(task)
 

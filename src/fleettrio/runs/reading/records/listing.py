@@ -1,6 +1,7 @@
 """Read a list of records that no planning tool's rules apply to, such as a tracker's export or a sheet."""
 
 import textwrap
+from collections.abc import Iterator
 
 from fleettrio.runs.reading.graph import Reading, plan_item
 from fleettrio.runs.reading.records.arranging import arrange, left_out, with_parents
@@ -8,7 +9,8 @@ from fleettrio.runs.reading.records.doubts import check_names
 from fleettrio.runs.reading.records.fields import Field, Meaning, compact, meaning_of, plain, spaced
 from fleettrio.runs.reading.records.holders import TaskList
 from fleettrio.runs.reading.records.record import NOT_TEXT, Record
-from fleettrio.runs.reading.records.tasks import Task, collect, normalise, part_fields
+from fleettrio.runs.reading.records.states import has_state
+from fleettrio.runs.reading.records.tasks import Task, collect, normalise, part_fields, task_fields, title_fields
 from fleettrio.runs.reading.records.tools import restated
 from fleettrio.runs.reading.records.trackers import tracker_words
 from fleettrio.runs.reading.task_file import Item, TaskFileError, Unclear
@@ -20,7 +22,9 @@ _STATES = (Meaning.STATUS, Meaning.PROGRESS, Meaning.CATEGORY, Meaning.DONE)
 def read_list(source: TaskList, path: str, *, as_list: bool) -> Reading:
     """Return a task for each open record. With `as_list`, they are independent, whatever their fields say."""
     tasks = collect(_task(record, as_list=as_list) for record in restated(source.records))
-    has_links = any(link.meaning in (Meaning.AFTER, Meaning.BEFORE) for task in tasks for link in task.links)
+    if not as_list and not source.is_sequence and any(map(_has_ordered_tasks, tasks)):
+        tasks = _opened(tasks)
+    has_links = any(task.has_dependencies for task in tasks)
     has_repeated_ids = len({task.id for task in tasks}) < len(tasks)
     if as_list or (has_repeated_ids and not has_links):
         for task in tasks:
@@ -34,6 +38,38 @@ def read_list(source: TaskList, path: str, *, as_list: bool) -> Reading:
     for task in tasks:
         task.title = task.item.title
     return Reading("list", [*tasks, *outside], left_out(tasks) + warnings)
+
+
+def _has_ordered_tasks(group: Task) -> bool:
+    """Return whether the tasks inside a record declare their order, which may lead back and forth between groups."""
+    parts = group.parts if task_fields(group.fields) else []
+    return any(_has_ordered_tasks(part) or part.has_dependencies for part in parts)
+
+
+def _opened(groups: list[Task]) -> list[Task]:
+    """Return each group, followed by the tasks inside it as its children. Raises `Unclear`."""
+    tasks = collect(each for n, group in enumerate(groups, 1) for each in _with_children(group, f"group {n}"))
+    ids = [task.id for task in tasks]
+    if len({*ids}) < len(ids):
+        raise Unclear(0, "its groups of tasks repeat each other's ids", "give each task its own id")
+    return tasks
+
+
+def _with_children(task: Task, name: str) -> Iterator[Task]:
+    task.id = task.id or name
+    yield task
+    if not task_fields(task.fields):
+        return
+    task.is_group = True
+    task.words = f"group {task.words}"  # its key must not be that of the task that it is without an order
+    task.links = [link for link in task.links if link.meaning not in (Meaning.SUBTASKS, Meaning.TASKS)]
+    parts, task.parts = task.parts, []
+    for n, part in enumerate(parts, 1):
+        child = _task(part.record, as_list=False)
+        child.parents = [task.id]
+        if task.state == "finished" and not has_state(child.fields):
+            child.state = "finished"
+        yield from _with_children(child, f"{name}.{n}")
 
 
 def _task(record: Record, *, as_list: bool) -> Task:
@@ -72,7 +108,7 @@ def _item(task: Task, shared: list[str], path: str) -> Item:
 
 def _other_fields(task: Task) -> list[Field]:
     fields = task.fields
-    used = [*fields.of(Meaning.TITLE)[:1], *fields.of(Meaning.BODY, Meaning.DETAILS, *_STATES), *part_fields(fields)]
+    used = [*title_fields(fields), *fields.of(Meaning.BODY, Meaning.DETAILS, *_STATES), *part_fields(fields)]
     keys = {"n", "after", *(field.key for field in used)}
     return [field for field in fields.all if field.key not in keys]
 

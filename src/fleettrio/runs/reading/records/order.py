@@ -6,6 +6,7 @@ import re
 
 from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.graph import plan_error, warning
+from fleettrio.runs.reading.records.families import parents_first
 from fleettrio.runs.reading.records.fields import Meaning, compact
 from fleettrio.runs.reading.records.links import Index, unreadable
 from fleettrio.runs.reading.records.record import Record
@@ -105,6 +106,7 @@ def follow_positions(tasks: list[Task], *, is_sequence: bool) -> bool:
     """
     parents = {name for task in tasks for name in task.parents}
     leaves = [task for task in tasks if not (task.is_group or task.id in parents)]
+    _inherit_positions(tasks)
     positions = {task.id: tuple(task.position.values()) for task in tasks}
     has_positions = len({positions[task.id] for task in tasks} - {()}) > 1
     if not has_positions and not is_sequence:
@@ -126,6 +128,14 @@ def follow_positions(tasks: list[Task], *, is_sequence: bool) -> bool:
         unfinished = [task.id for task in level if task.state != "finished"][: MAX_TASKS + 1] or unfinished
         finished = [task.id for task in level if task.state == "finished"][: MAX_TASKS + 1]
     return True
+
+
+def _inherit_positions(tasks: list[Task]) -> None:
+    """Put a record without a position into the phase of its parent."""
+    live = {task.id: task for task in tasks if task.state != "finished"}
+    for task in parents_first(live):
+        for parent in (live[name] for name in task.parents if name in live):
+            task.position = task.position or parent.position
 
 
 def _levels(tasks: list[Task], leaves: list[Task]) -> list[list[Task]]:

@@ -41,9 +41,9 @@ _WORDS = {
     Progress.DEFERRED: r"deferred|postponed|(on)?hold|paused|parked|icebox|later|someday|future|ideas?|draft|triage",
     Progress.WAITING: r"a?waiting.*|stuck|hooked|needs(info|input|triage)|(in|under|needs|pending|readyfor|readyto|to)?"
     r"(code|peer|pr)?(review(ing)?|qa|uat|test(ing)?|verification|verify|approval)",
-    Progress.BLOCKED: r"blocked",
+    Progress.BLOCKED: r"blocked(by.*|on.*)?",
     Progress.OPEN: r"open(ed)?|reopened|new|created|pending|todos?|tobedone|(sprint|product)?backlog|queued|planned"
-    r"|planning|proposed|approved|committed|assigned|available|(up)?next(up)?|ready((for|to)(dev\w*|work|start|do))?"
+    r"|planning|proposed|approved|committed|assigned|available.*|(up)?next(up)?|ready((for|to)(dev\w*|work|start|do))?"
     r"|selectedfordevelopment|(not|notyet|un)?started|inprogress|inprocess|indev\w*|indeterminate|doing|active|ongoing"
     r"|wip|working(onit)?|partial|incomplete|unresolved|needsaction|not(done|completed?|implemented)|fail(ed|ing)?"
     r"|false|no?|0|[☐⬜]",
@@ -111,7 +111,7 @@ def read_status(fields: Fields, title: str) -> Status:
 
 def unknown_status(status: Status, line: int) -> TaskFileError:
     problem = f"starts a record whose {status.field[:80]!r} is {shorten(status.word, 80)!r}, which is no known state"
-    hint = 'write "open", "done" or "deferred" there, or add --as-list to leave such records out'
+    hint = 'write "open", "done" or "deferred" there, or add --as-list for the other records, without an order'
     return TaskFileError(line, problem, hint)
 
 

@@ -54,6 +54,10 @@ class Task(Entry):
     def line(self) -> int:
         return self.record.line
 
+    @property
+    def has_dependencies(self) -> bool:
+        return any(link.meaning in (Meaning.AFTER, Meaning.BEFORE) for link in self.links)
+
 
 def collect(tasks: Iterable[Task]) -> list[Task]:
     """Return the tasks, or refuse a file with too many before all of it is parsed."""
@@ -68,7 +72,7 @@ def normalise(record: Record, *, is_lenient: bool = False, has_blockers: bool = 
     `has_blockers` says that its format has found some, outside the usual fields.
     """
     fields = Fields(record)
-    title = next((each.text for each in fields.of(Meaning.TITLE)), "")
+    title = next((each.text for each in title_fields(fields)), "")
     links = _links(fields)
     has_blockers |= any(link.meaning is Meaning.AFTER for link in links)
     parts = [normalise(each, is_lenient=True) for part in part_fields(fields) for each in _records(part, record.line)]
@@ -99,6 +103,17 @@ def normalise(record: Record, *, is_lenient: bool = False, has_blockers: bool = 
         is_group_if_parent=any(kind.lower() in _GROUPS_IF_PARENTS for kind in kinds),
         hold="deferred" if status.progress is Progress.DEFERRED else "",
     )
+
+
+def title_fields(fields: Fields) -> list[Field]:
+    """Return the field that has the title, if there is one."""
+    if titles := fields.of(Meaning.TITLE):
+        return titles[:1]
+    if fields.of(Meaning.BODY) or any("description" in compact(each.key) for each in fields.of(Meaning.DETAILS)):
+        return []
+    # As in {"step": "Add the table"}.
+    worded = [each for each in fields.of(Meaning.POSITION) if not re.fullmatch(r"[\d.]*", scalar(each.value))]
+    return [*fields.of(Meaning.TOPIC), *worded][:1]
 
 
 def part_fields(fields: Fields) -> list[Field]:

@@ -14,11 +14,11 @@ from pathlib import Path
 from fleettrio._util.files import read_regular
 from fleettrio.runs.reading.graph import Entry, Reading, named, plan_error, plan_item, warning, words_of
 from fleettrio.runs.reading.records.arranging import arrange, left_out, with_parents
-from fleettrio.runs.reading.records.fields import Meaning, is_filled
+from fleettrio.runs.reading.records.fields import is_filled
 from fleettrio.runs.reading.records.holders import TaskList, list_under
 from fleettrio.runs.reading.records.record import NOT_TEXT, Record
 from fleettrio.runs.reading.records.states import Progress, is_withdrawn
-from fleettrio.runs.reading.records.tasks import Task, collect, normalise, part_fields, scalar
+from fleettrio.runs.reading.records.tasks import Task, collect, normalise, part_fields, scalar, title_fields
 from fleettrio.runs.reading.task_file import Item, Unclear, as_title
 
 _CONTENT = {
@@ -166,8 +166,7 @@ def _is_deferred(bead: Record) -> bool:
 def _ralph(source: TaskList, path: str) -> Reading:
     tasks = collect(map(_story, source.records))
     has_field = any(task.record.get("dependsOn") is not None for task in tasks)
-    has_links = any(link.meaning in (Meaning.AFTER, Meaning.BEFORE) for task in tasks for link in task.links)
-    if has_field or has_links:
+    if has_field or any(task.has_dependencies for task in tasks):
         return _reading("ralph", tasks, source, path, _KNOWN)
     # Ralph takes one story at a time, by priority, and needs no ids for that.
     has_priorities = any(is_filled(task.record.get("priority")) for task in tasks)
@@ -226,7 +225,7 @@ def _text(task: Task, unsent: Container[str]) -> str:
 
 
 def _extras(task: Task, unsent: Container[str]) -> list[str]:
-    shown = {field.key for field in (*task.fields.of(Meaning.TITLE)[:1], *part_fields(task.fields))}
+    shown = {field.key for field in (*title_fields(task.fields), *part_fields(task.fields))}
     return [key for key in task.record if key not in unsent and key not in shown]
 
 
@@ -241,7 +240,7 @@ def _as_item(part: Task) -> str:
 
 
 def _description(task: Task) -> str:
-    title = "".join(task.record.text(field.key) for field in task.fields.of(Meaning.TITLE)[:1])
+    title = "".join(task.record.text(field.key) for field in title_fields(task.fields))
     return f"{' '.join(title.split())}\n\n{_paragraphs(task.record, *_CONTENT)}".strip()
 
 
