@@ -9,6 +9,7 @@ import pytest
 import trio
 import trio.testing
 
+from fleettrio._util.answers import has_omission
 from fleettrio.acp.connection import Connection, Failure
 from fleettrio.acp.headless.claude import Claude, Control
 from fleettrio.acp.headless.codex import Codex
@@ -200,6 +201,22 @@ def test_a_client_that_has_updated_itself_to_an_untested_version_gets_no_task(co
         converse(client, replies={"initialize": hello})
 
 
+@pytest.mark.parametrize(
+    ("fields", "is_marked"),
+    [
+        ({"stop_reason": "end_turn", "terminal_reason": "completed"}, False),
+        ({"stop_reason": "server_timeout", "terminal_reason": "completed"}, True),
+        ({"stop_reason": "tool_use", "terminal_reason": "hook_stopped", "result": ""}, True),
+        ({"terminal_reason": "a_new_reason"}, True),
+        ({"subtype": "a_new_subtype"}, True),
+    ],
+)
+def test_a_success_of_claude_code_is_marked_unless_it_is_known_to_be_whole(converse, fields, is_marked):
+    said = {"type": "assistant", "message": {"id": "1", "content": [{"type": "text", "text": "Done."}]}}
+    (answer,) = converse("claude", said, SUCCESS | fields).results
+    assert has_omission(answer.encode()) == is_marked
+
+
 def test_a_driver_can_start_its_client_before_the_slowest_imports():
     modules = ", ".join(
         f"fleettrio.acp.{name}" for name in ("__main__", *(f"headless.{each}" for each in HEADLESS_CLIENTS))
@@ -251,7 +268,8 @@ def test_codex_answers_with_its_partial_answers_and_its_last_message(converse, l
         message("Not done: the printer.", "partial_answer"),
         message("Running the check.", "commentary"),
         message("A subagent's part.", "partial_answer", "other"),
+        message("Nor the scanner.", "a_new_phase"),
         message("It passes.", last_phase),
         turn("completed", status="completed"),
     )
-    assert done.results == ["Not done: the printer.\n\nIt passes."]
+    assert done.results == ["Not done: the printer.\n\nNor the scanner.\n\nIt passes."]

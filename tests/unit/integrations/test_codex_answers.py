@@ -27,6 +27,7 @@ def rollout(*payloads):
     [
         ([said("A"), said("Looking.", "commentary"), said("B"), said("End", "final_answer")], "A\n\nB\n\nEnd"),
         ([said("A"), said("End")], "A\n\nEnd"),
+        ([said("A", "a_new_phase"), said("End", "final_answer")], "A\n\nEnd"),
         ([said("Looking.", None), said("End", None)], "End"),
         ([said("Earlier"), STARTED, said("End", "final_answer")], "End"),
         ([said("Earlier"), CONTINUED, said("A"), said("End", "final_answer")], "A\n\nEnd"),

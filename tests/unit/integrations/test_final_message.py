@@ -41,6 +41,12 @@ def test_continued_answer_is_marked_if_the_tail_lacks_its_prompt(records, is_mar
     assert (has_omission(whole.encode()), whole.endswith("Tests pass.")) == (is_marked, True)
 
 
+@pytest.mark.parametrize(("stop", "is_marked"), [("pause_turn", True), ("a_new_reason", True), (None, False)])
+def test_answer_is_marked_if_its_response_may_have_ended_early(stop, is_marked):
+    whole = whole_output(transcript_of([PROMPT, said("Tests pass.", "1", stop)]), NOW, "Tests pass.")
+    assert (has_omission(whole.encode()), whole.startswith("Tests pass.")) == (is_marked, True)
+
+
 def as_the_hook_cuts(text):
     return fit_answer(text.encode(), MAX_BODY_BYTES).decode()
 

@@ -17,7 +17,7 @@ from fleettrio.acp.lines import record
 from fleettrio.integrations.acp.command import AcpCommand
 from fleettrio.integrations.acp.errors import outage_in_retry
 from fleettrio.integrations.harnesses.allowed import DECIDE
-from fleettrio.integrations.harnesses.codex.answers import PARTIAL, joined
+from fleettrio.integrations.harnesses.codex.answers import is_partial_answer, joined
 from fleettrio.integrations.harnesses.codex.launch import NO_SANDBOX, sandbox_for, thread_options
 from fleettrio.integrations.harnesses.outages import classify
 
@@ -173,7 +173,7 @@ class Codex(Driver):
         match item:
             case {"type": "agentMessage", "text": str(text)} if is_own and is_over:
                 self._answer = text
-                if item.get("phase") == PARTIAL:
+                if is_partial_answer(item.get("phase")):
                     self._partial_answers.append(text)
                 record(text)
             case {"type": "commandExecution"} if is_over:

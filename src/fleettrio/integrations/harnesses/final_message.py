@@ -1,7 +1,8 @@
-"""Rebuild an answer that Claude Code reports only in part.
+"""Rebuild an answer that Claude Code reports only in part, and mark one that its model has not finished.
 
 After a response reaches the token limit, Claude Code asks the model to go on, and then reports only the last piece. The
-others are in its transcript and its `stream-json` output, whose records have the same form.
+others are in its transcript and its `stream-json` output, whose records have the same form. It reports most other
+ends of a response as a success.
 """
 
 import json
@@ -9,9 +10,16 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any
 
-from fleettrio._util.answers import MAX_BODY_BYTES, is_cut_from, omission
+from fleettrio._util.answers import MAX_BODY_BYTES, is_cut_from, omission, shorten
 
 GO_ON = "Output token limit hit."
+_FINISHED = {
+    "subtype": ("success",),
+    "terminal_reason": ("completed", "stop_hook_prevented"),
+    "stop_reason": ("end_turn", "stop_sequence", "tool_use"),  # a tool can end a turn
+}
+"""The values in a result or a message after which the answer is whole. A field may also be missing."""
+_MAX_END = 60
 
 
 class FinalMessage:
@@ -22,11 +30,18 @@ class FinalMessage:
         self._blocks: list[str] = []
         self._id: object = None
         self._is_continued = False
+        self._message_end = ""
+        """How the latest message has ended, if it is unfinished."""
+        self._turn_end = ""
+        """The same for the latest result."""
 
     def observe(self, record: Mapping[str, Any]) -> None:
         """Apply the next record."""
         if _starts_over(record):
             self._earlier, self._blocks, self._is_continued = "", [], False
+            self._message_end = ""
+        elif record.get("type") == "result":
+            self._turn_end = early_end(record)
         elif is_own(record, "user"):
             self._is_continued = True
         elif is_own(record, "assistant"):
@@ -37,6 +52,7 @@ class FinalMessage:
                 self._earlier, self._blocks = "", []
             self._blocks += _blocks_of(message)
             self._id, self._is_continued = message.get("id"), message.get("stop_reason") == "max_tokens"
+            self._message_end = early_end(message)
 
     def whole(self, output: str) -> str | None:
         """Return the text that ends with the reported `output`, or None if the records so far do not tell.
@@ -46,10 +62,26 @@ class FinalMessage:
         latest = "".join(self._blocks)
         text = self._earlier + latest
         if text.strip() in ("", output.strip()):
-            return output
+            return _marked(output, self._turn_end or self._message_end)
         if any(_is_reported(piece, output) for piece in (latest, *self._blocks[-1:])):
-            return text
-        return text + output if self._is_continued else None
+            return _marked(text, self._turn_end or self._message_end)
+        if self._is_continued:
+            return _marked(text + output, self._turn_end)
+        return _marked(output, self._turn_end) if self._turn_end else None
+
+
+def early_end(fields: Mapping[str, Any]) -> str:
+    """Return the value by which a result or a message may be unfinished, or "". An unknown value counts as one."""
+    for name, finished in _FINISHED.items():
+        if (value := fields.get(name)) and value not in finished:
+            return str(value)
+    return ""
+
+
+def _marked(text: str, end: str) -> str:
+    if not end:
+        return text
+    return text + omission(f"the client ended the turn as {shorten(end, _MAX_END)}").rstrip()
 
 
 def whole_output(transcript: bytes, until: float, output: str) -> str | None:

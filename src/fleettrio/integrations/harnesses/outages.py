@@ -14,10 +14,11 @@ _CODES = {
     USAGE_LIMIT: "ratelimit ratelimited ratelimiterror ratelimitexceeded usagelimitexceeded usagelimitreached"
     " resourceexhausted throttlingerror throttlingexception",
     OVERLOADED: "overloaded overloadederror servererror serveroverloaded serverisoverloaded internalservererror"
-    " serviceunavailable",
+    " serviceunavailable flexunavailable policycapacityunavailable",
     LOGIN: "authenticationfailed authenticationerror invalidapikey unauthorized providerautherror"
     " cloudcredentialerror oauthorgnotallowed verificationrequired modelnotfound",
-    CREDIT: "billingerror insufficientquota usagenotincluded accountonhold",
+    CREDIT: "billingerror insufficientquota usagenotincluded accountonhold apikeyspendlimitexceeded"
+    " projectspendlimitexceeded organizationspendlimitexceeded gatewayspendlimitexceeded",
 }
 """The error types of providers and clients, in lower case and without separators."""
 _REASONS = {code: reason for reason, codes in _CODES.items() for code in codes.split()}
