@@ -177,7 +177,8 @@ READ_OTHERWISE = {
         "quoted.md": (STEPS.format("<pre>\n## Task 9\n</pre>"), "--new"),
     },
     "0.7": {
-        "ticked.md": ("1. - [x] DO: true\n2. - [ ] DO: :\n", None),
+        "parent.csv": ("Title,State,Parent\nExport,New,\nDO: true,New,Export\n", None),
+        "records.yaml": ("tasks:\n  - name: Table\n    done: true\n  - name: Page\n    done: false\n", "--new"),
         "numbers.md": (f"1. DO: true\n2. {FAILING}\n", "--as-list"),
         "prose.md": ("## Phase 1\n- [ ] DO: true\n## Phase 2\n- [ ] DO: :\n## Phase 3\nDO: true", "--new"),
     },

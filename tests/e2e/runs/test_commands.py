@@ -194,6 +194,18 @@ def test_uncommitted_work_stops_a_new_run_before_anything_is_sent_but_no_update(
         assert (refused.code, "--allow-dirty" in refused.err, len(runs_of(box, repo))) == (FAILED, True, 1)
 
 
+def test_a_run_starts_only_with_the_documents_of_its_tasks_and_a_decision_about_its_check(fleet, repo):
+    laptop, box = fleet
+    repo.commit(0, "lead", tests__app_sh="")
+    (repo.folder / "design.md").touch()
+    refused = run(laptop, repo, ["DO: cat design.md"], "--on", "box", "--check", CHECK)
+    assert (refused.code, "commit design.md" in refused.err) == (FAILED, True)
+    refused = run(laptop, repo, ["DO: true"], "--on", "box")
+    assert (refused.code, "tests/app.sh" in refused.err, runs_of(box, repo)) == (USAGE, True, [])
+    night(fleet, repo, ["DO: true"], "--check", "")
+    assert run(laptop, repo, ["DO: true"], "--on", "box").code == 0
+
+
 def test_a_check_that_cannot_fail_starts_only_without_the_base_check(fleet, repo):
     options = ("--check", "test -s README.md")
     refused = run(fleet["laptop"], repo, ["DO: touch a"], "--on", "box", *options)

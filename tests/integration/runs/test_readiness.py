@@ -46,6 +46,7 @@ def shop(tmp_path_factory):
     [
         ("tasks.md", "Use the format of design.md.", ["design.md"], []),
         ("tasks.md", "Write the parser according to [the design](./design.md#format)", ["design.md"], []),
+        ("tasks.md", "Write the design.md parser", ["design.md"], []),
         ("tasks.md", "Follow `my notes.md`", ["my notes.md"], []),
         ("tasks.md", "Add the routes of api.yaml", ["docs/api.yaml"], []),
         ("tasks.md", "Match the pictures in drafts/", ["drafts/page.png"], []),

@@ -84,6 +84,8 @@ def _open_keys(store: RunStore) -> set[str]:
 def _other_format(run: Run, request: RunRequest, *, is_flat: bool) -> RunError:
     if is_flat and request.format:
         remedy = "add --as-list"
+    elif request.format and run.reader != READER:
+        remedy = "use `fleettrio review`"
     elif request.format:
         remedy = "give the file its earlier form"
     else:

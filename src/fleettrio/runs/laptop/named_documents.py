@@ -28,6 +28,10 @@ _NOT_TO_READ = re.compile(
     r""":? [`"'“*\[]*\Z"""
 )
 """The words before the name of a file that a task makes, or leaves alone."""
+_NAME_ENDS = re.compile(
+    r"""[`"'”*\]]*(?:$|[.,;:(]| [-–—(]| (?:and|or|as|at|for|from|in|on|so|that|to|which|with|\w+ing)\b)"""
+)
+"""Without this, the name only describes what is made, as in `Write the design.md parser`."""
 
 
 class Missing(NamedTuple):
@@ -73,16 +77,17 @@ def _needed_names(tasks: Sequence[NewTask]) -> set[str]:
     """Return the paths in the tasks' texts, except those that are first named as a file to make or to leave alone."""
     is_needed: dict[str, bool] = {}
     for line in dict.fromkeys(line for task in tasks for line in task.text.split("\n")):
-        for name, start in _names_in(line):
-            is_needed.setdefault(name, not _NOT_TO_READ.search(line[max(start - 100, 0) : start]))
+        for found in _names_in(line):
+            before = found.string[max(found.start() - 100, 0) : found.start()]
+            is_spared = _NOT_TO_READ.search(before) and _NAME_ENDS.match(found.string, found.end())
+            is_needed.setdefault(urllib.parse.unquote(found[0]), not is_spared)
     return {name for name, needed in is_needed.items() if needed}
 
 
-def _names_in(line: str) -> Iterator[tuple[str, int]]:
+def _names_in(line: str) -> Iterator[re.Match[str]]:
     line = re.sub(r"(?<=\w)\\(?=\w)", "/", line.replace("\\_", "_"))  # Markdown's escape, and Windows's separator
     for pattern in (_PATH, _QUOTED_PATH):
-        for found in pattern.finditer(line):
-            yield urllib.parse.unquote(found[0]), found.start()
+        yield from pattern.finditer(line)
 
 
 def _locate(name: str, folders: Sequence[Path]) -> Path | None:

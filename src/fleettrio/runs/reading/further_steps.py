@@ -27,6 +27,7 @@ _NO_WORK = (
 )
 _STATEMENT = re.compile(rf"(?i)\W*(?:(?:purpose|status|note)\W+)?(?:{'|'.join(_NO_WORK)}){_ALL}")
 _NO_SET_UP = re.compile(rf"(?i)\W*(?:purpose\W+)?no (?:[\w-]+ ){{0,2}}(?:set-?up|prerequisites){_NEEDED}{_ALL}")
+"""This covers a whole step only if its title is about set-up."""
 _FINISHED = re.compile(r"(?i)\W*status\W+(?:already )?(?:done|completed?)(?:\W*$| from | in | \(| [-–—] )")
 
 
@@ -89,9 +90,8 @@ def _has_no_work(outline: Outline, section: Section) -> bool:
     """Return whether a section says that it needs no work. In doubt, it needs some."""
     if section.box is not None:
         return False
-    first = [
-        re.sub(r"[*_]", "", outline.lines[at] or "")[:500] for at in outline.first_lines(section.start, section.end)
-    ]
+    lines = (outline.lines[at] or "" for at in outline.first_lines(section.start, section.end))
+    first = [re.sub(r"[*_]", "", line) for line in lines]
     if any(map(_FINISHED.match, first)):
         return True
     if _REQUEST.search(outline.text(section.start + 1, section.end)):

@@ -25,7 +25,7 @@ _COUNTERS = (
 )
 _NUMBER = re.compile(rf"(?i)[*_]*(?:{'|'.join(_COUNTERS)})")
 """What counts an item, apart from its marker."""
-_CHAINED = "; --as-list makes them independent"
+_CHAINED = "; --as-list drops the order"
 _YAML = re.compile(r"(?m)^ *- [a-z_]+:(?: .*)?\n +[a-z_]+:(?: |$)|^[a-z_]+: .*\n[a-z_]+:$")
 _NO_LINE = re.compile(r"x \d{4}-|DONE\b|</?\w+>|(?:name|title|goal|description): ")
 

@@ -21,7 +21,7 @@ MARKER = r"(?:[-*+•◦▪–—]|\d{1,9}[.)])"
 BOX = (
     r"(?:\\?\[\s?(?P<mark>[xX]|[^\w\s\[\]])?\ufe0f?\s?\\?\](?![(\[])|(?P<sign>[☐☑☒])\ufe0f?)(?P<star>\\?\*(?=[\s\d]))?"
 )
-_BOX = re.compile(rf"(?:{MARKER}\s+){{0,2}}{MARKER}?{BOX}\s*")
+_BOX = re.compile(rf"(?:{MARKER}\s+){{0,3}}{MARKER}?{BOX}\s*")
 _TICKS = frozenset("xX✓✔✅☑☒")
 _OPENER = re.compile(rf" *(?:{MARKER}\s+)?({FENCE.pattern})")
 _FRONT_MATTER = re.compile(r"---[ \t]*\n[a-z][\w-]*:.*\n(?:(?:[\w-]+:|[ \t#]|- ).*\n|\n)*?---[ \t]*(?:\n|\Z)")
