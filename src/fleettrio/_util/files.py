@@ -127,6 +127,38 @@ def read_backwards(path: Path | str, size: int) -> Iterator[bytes]:
             yield block
 
 
+def file_type(path: Path) -> int:
+    """Return a file's type, such as `stat.S_IFDIR`, or 0 if it is missing.
+
+    `Path.exists`, `is_dir`, `is_file` and `glob` take what they may not see for missing. Where that would lose data or
+    report a false success, use this function and the next four, which raise every other error.
+    """
+    try:
+        return stat.S_IFMT(os.stat(path).st_mode)
+    except FileNotFoundError, NotADirectoryError:
+        return 0
+
+
+def exists(path: Path) -> bool:
+    return file_type(path) != 0
+
+
+def is_file(path: Path) -> bool:
+    return file_type(path) == stat.S_IFREG
+
+
+def is_folder(path: Path) -> bool:
+    return file_type(path) == stat.S_IFDIR
+
+
+def entries_of(folder: Path, pattern: str = "*") -> list[Path]:
+    """Return the sorted paths in `folder`, which may be missing, whose names match a shell pattern."""
+    try:
+        return sorted(path for path in folder.iterdir() if path.match(pattern))
+    except FileNotFoundError, NotADirectoryError:
+        return []
+
+
 def list_names(folder: Path) -> list[str]:
     """Return the sorted names in `folder`, which may be missing. Hidden files are omitted."""
     try:

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio._util.files import list_names, locked, make_folder, publish, sync_files, sync_folder
+from fleettrio._util.files import exists, list_names, locked, make_folder, publish, sync_files, sync_folder
 from fleettrio._util.observe import failpoint
 from fleettrio.bridge import quarantine
 from fleettrio.bridge.amq.message import MAX_MESSAGE_BYTES
@@ -149,7 +149,7 @@ def _stage(root: Root, envelope: Envelope, batch: dict[str, _Transfer]) -> Appli
         target=inbox / f"new/{name}.md",
     )
     if known_id:
-        is_delivered = transfer_id in batch or not transfer.staged.exists()
+        is_delivered = transfer_id in batch or not exists(transfer.staged)
     else:
         is_delivered = any(_is_in_maildir(inbox, each, envelope) for each in {transfer_id, envelope.transfer_id})
     receipt = receipt_for(envelope, COMMITTED, committed_path=str(transfer.target), replayed=is_delivered)
@@ -217,7 +217,7 @@ def _commit(root: Root, transfers: Collection[_Transfer]) -> None:
     failpoint("bridge-recorded")
 
     for each in transfers:
-        if each.staged.exists():
+        if exists(each.staged):
             each.staged.rename(each.target)
             failpoint("bridge-published")
     for folder in (*(root.inbox(handle) / "new" for handle in handles), root.staged):

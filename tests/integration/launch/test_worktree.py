@@ -278,3 +278,20 @@ async def test_read_only_folders_are_removed_without_roots_rights(host: LaunchHo
     await trio.run_process([*unprivileged, sys.executable, "-c", script, path])
     assert not list(host.work.glob("trees*/*"))
     assert (host.work / "outside").stat().st_mode & 0o777 == 0o500
+
+
+@pytest.mark.release_variants
+@pytest.mark.parametrize("hidden", ["trees-git", "trees"])
+async def test_worktree_that_cannot_be_checked_is_kept_with_its_records(host: LaunchHost, hidden: str) -> None:
+    _, path = await worktree_of(host)
+    before = files_of(host.work / "trees-git"), files_of(path)
+    script = (
+        "import pathlib, sys, trio; from fleettrio.daemon.agents.launch.worktree_removal import remove_worktree;"
+        "print(trio.run(remove_worktree, pathlib.Path(sys.argv[1])))"
+    )
+    unprivileged = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] * (os.geteuid() == 0)
+    (host.work / hidden).chmod(0)
+    done = await trio.run_process([*unprivileged, sys.executable, "-c", script, path], capture_stdout=True)
+    (host.work / hidden).chmod(0o700)
+    assert b"kept" in done.stdout
+    assert (files_of(host.work / "trees-git"), files_of(path)) == before

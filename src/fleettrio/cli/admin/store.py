@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 import click
 
-from fleettrio._util.files import flush_to_disk
+from fleettrio._util.files import exists, flush_to_disk, is_file
 from fleettrio._util.locks import lock_holder
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.lifecycle import keep_down
@@ -86,10 +86,10 @@ def _back_up(file: pathlib.Path | BinaryIO, *, force: bool, store_only: bool) ->
         found = os.fstat(file.fileno())
     what = "the keys, settings and store" if collected else "the store"
     echo(f"backed up {what} of {key.host} to {place} ({size / 2**20:.1f} MiB)")
-    is_file = stat.S_ISREG(found.st_mode)
+    is_regular = stat.S_ISREG(found.st_mode)
     if collected:
-        _describe_contents(paths, key.host, collected, is_file=is_file)
-    if is_file and found.st_mode & 0o077:
+        _describe_contents(paths, key.host, collected, is_regular=is_regular)
+    if is_regular and found.st_mode & 0o077:
         warn(f"other users can access {place}, because it could not be given mode 0600")
 
 
@@ -104,7 +104,7 @@ def _host_to_back_up() -> tuple[Paths, HostKeyFile]:
             )
             raise ConfigError(error.problems, hint=hint) from None
         raise
-    if not paths.store.exists():
+    if not exists(paths.store):
         raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
     return paths, key
 
@@ -118,9 +118,9 @@ def _checked_target(paths: Paths, file: pathlib.Path, collected: Collector | Non
     return target
 
 
-def _describe_contents(paths: Paths, host: str, collected: Collector, *, is_file: bool) -> None:
+def _describe_contents(paths: Paths, host: str, collected: Collector, *, is_regular: bool) -> None:
     power = f"act as {host}" + (" and change the fleet" if paths.owner_key_file.exists() else "")
-    mode = " (mode 0600)" if is_file else ""
+    mode = " (mode 0600)" if is_regular else ""
     echo(f"  keep it private{mode}: it is not encrypted, and a reader can {power}", indent="  ")
     echo("  attached files are not included")
     if run_folders(paths.runs_dir):
@@ -139,12 +139,12 @@ def _is_unidentified() -> bool:
 
 def _write_stream(source: BinaryIO, stream: BinaryIO) -> None:
     """Copy a backup to a stream. If the shell has redirected that to a file, make the file private and durable."""
-    if is_file := stat.S_ISREG(os.fstat(stream.fileno()).st_mode):
+    if is_regular := stat.S_ISREG(os.fstat(stream.fileno()).st_mode):
         with contextlib.suppress(OSError):  # the caller warns about the mode
             os.fchmod(stream.fileno(), 0o600)
     shutil.copyfileobj(source, stream)
     stream.flush()
-    if is_file:
+    if is_regular:
         flush_to_disk(stream.fileno())
 
 
@@ -175,7 +175,7 @@ def restore(file: str) -> int:
     with input_pipe(file) as pipe:
         paths = resolve_paths(os.environ)
         require_operator(paths)
-        if not (pipe or os.path.isfile(file)):
+        if not (pipe or is_file(pathlib.Path(file))):
             raise FleetTrioError(f"there is no file {file}", hint="name a file that `fleettrio backup` wrote")
         _require_stopped(paths)
         if pipe:

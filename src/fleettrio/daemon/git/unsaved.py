@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 import trio
 
+from fleettrio._util.files import is_file, is_folder
 from fleettrio.daemon.git.command import GitError, run_git
 from fleettrio.daemon.git.files import FingerprintError, read_regular_file
 
@@ -200,12 +201,12 @@ def _submodule_git_dirs(git_dir: Path) -> Iterator[Path]:
     pending = [git_dir / "modules"]
     while pending:
         folder = pending.pop()
-        if folder.is_symlink() or folder.is_file():
+        if folder.is_symlink() or is_file(folder):
             raise GitError("a submodule's git directory is damaged")
-        if (folder / "HEAD").is_file():
+        if is_file(folder / "HEAD"):
             yield folder
             pending.append(folder / "modules")
-        elif folder.is_dir():
+        elif is_folder(folder):
             pending += folder.iterdir()
 
 

@@ -4,6 +4,7 @@ import contextlib
 import sqlite3
 from pathlib import Path
 
+from fleettrio._util.files import exists
 from fleettrio.daemon.store.errors import STATEMENT_ERRORS, damaged, store_error
 from fleettrio.daemon.store.queries import BODIES_WITH_LEAVES, is_damaged
 from fleettrio.daemon.store.schema import schema_version
@@ -17,13 +18,13 @@ def open_read_only(path: Path, options: str = "") -> contextlib.closing[sqlite3.
 
 def check_store(path: Path) -> None:
     """Raise `StoreError` if the store is damaged, unreadable or not ours. A missing or empty file is not an error."""
-    if not path.exists():
-        return
     try:
+        if not exists(path):
+            return
         with open_read_only(path) as connection:
             if schema_version(connection, path):
                 verify(connection, path)
-    except STATEMENT_ERRORS as error:
+    except (*STATEMENT_ERRORS, OSError) as error:
         raise store_error(error, f"checking {path}") from error
 
 

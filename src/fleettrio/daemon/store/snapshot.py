@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from fleettrio._util.files import exists
 from fleettrio.core.model.rows import (
     Claim,
     Entity,
@@ -190,9 +191,9 @@ _SCHEDULED = "SELECT id, at FROM due WHERE what = 'send' ORDER BY at"
 
 def pending_work(path: Path) -> PendingWork:
     """Return the work that deleting the store at `path` would lose. Raise `StoreError` if it is unreadable."""
-    if not path.exists():
-        return PendingWork()
     try:
+        if not exists(path):
+            return PendingWork()
         with open_read_only(path) as connection:
             return PendingWork(
                 tuple(name for (name,) in connection.execute(_AGENTS)),
@@ -200,5 +201,5 @@ def pending_work(path: Path) -> PendingWork:
                 int(connection.execute(_UNSENT).fetchone()[0]),
                 tuple(connection.execute(_SCHEDULED)),
             )
-    except STATEMENT_ERRORS as error:
+    except (*STATEMENT_ERRORS, OSError) as error:
         raise store_error(error, "reading the store") from error

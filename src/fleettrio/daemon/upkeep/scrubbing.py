@@ -8,6 +8,7 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
+from fleettrio._util.files import entries_of, is_folder
 from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import Paths
 from fleettrio.core.asks.task_questions import task_of
@@ -15,6 +16,7 @@ from fleettrio.core.erasure import Scrubbed, ScrubFailed
 from fleettrio.core.model.rows import Erasure
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.store import erasing
+from fleettrio.daemon.store.copies import copies_of
 from fleettrio.daemon.store.files.blobs import BlobId
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid
@@ -100,8 +102,8 @@ async def _erase_output(executor: Executor, paths: Paths, gid: Gid) -> list[Path
 
     All of it goes, because a program can print a text in pieces or encoded.
     """
-    files = [file for suffix in ("log*", "err") for file in paths.state_dir.glob(f"output/{gid}.{suffix}")]
-    streams = [*paths.state_dir.glob(f"streams/{gid}-*")]
+    files = [file for suffix in ("log*", "err") for file in entries_of(paths.state_dir / "output", f"{gid}.{suffix}")]
+    streams = entries_of(paths.state_dir / "streams", f"{gid}-*")
     deadline = trio.current_time() + TURN_S
     while True:  # not in a thread, because the transport truncates these files too
         for file in files:
@@ -115,12 +117,11 @@ async def _erase_output(executor: Executor, paths: Paths, gid: Gid) -> list[Path
 
 def _work_folders(paths: Paths, worktree: Path) -> list[Path]:
     """Return the folders in which an agent may have saved the text."""
-    return [folder for folder in (worktree, paths.projects_dir) if folder.is_dir()]
+    return [folder for folder in (worktree, paths.projects_dir) if is_folder(folder)]
 
 
 def _other_files(paths: Paths, bridge_root: Path) -> list[Path]:
     """Return the copies of the store, and the spools that are in use."""
-    patterns = [f"{paths.store.name}.v*", f"{paths.store.name}.replaced-*", f"{reply_spool.FOLDER}/[0-9]*"]
-    found = [path for pattern in patterns for path in sorted(paths.state_dir.glob(pattern))]
-    found += sorted(paths.run_dir.glob("hooks/[0-9]*"))
+    spools = (paths.state_dir / reply_spool.FOLDER, paths.run_dir / "hooks")
+    found = copies_of(paths.store) + [file for spool in spools for file in entries_of(spool, "[0-9]*")]
     return [*found, bridge_root] if bridge_root.is_dir() else found

@@ -20,6 +20,7 @@ import msgspec
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
+from fleettrio._util.files import exists
 from fleettrio._util.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.bridge.amq.root import Root
 from fleettrio.bridge.apply import make_mailbox
@@ -76,7 +77,7 @@ class Restorer:
                 hint="restore it into an empty home: set FLEETTRIO_HOME to a new folder, or delete this host with "
                 "`fleettrio uninstall --purge`",
             )
-        self.is_rebuild = not (pin or paths.fleet_file.exists()) and (not is_same or saved_pin is not None)
+        self.is_rebuild = not (pin or exists(paths.fleet_file)) and (not is_same or saved_pin is not None)
         """Whether the home only now becomes the backup's host."""
         is_newer = key is not None and key.gen > saved.gen
         self.key = saved if key is None or saved.gen > key.gen or (self.is_rebuild and not is_newer) else key
@@ -128,7 +129,7 @@ class Restorer:
         paths, broker = self._paths, files_of(self._paths)
         is_taken = self.is_rebuild or not os.path.lexists(paths.config_file)
         self._relocate(SETTINGS, is_used=is_taken)
-        if broker.data_folder.exists():  # the broker's database has newer logins
+        if exists(broker.data_folder):  # the broker's database has newer logins
             self._drop(f"state/broker/{broker.logins_file.name}")
         if is_taken and SETTINGS in self._files:
             return _parse(self._files[SETTINGS])
@@ -194,7 +195,7 @@ class Restorer:
         if os.path.lexists(path):
             if not (replace or path in self._damaged) or _holds(path, data):
                 return
-            if path.exists():
+            if exists(path):
                 write_private(self.replaced_folder / path.name, path.read_bytes(), replace=False)
         write_private(path, data, replace=True)
         self.restored.append(path)

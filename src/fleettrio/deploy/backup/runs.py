@@ -8,6 +8,7 @@ Invariants:
 """
 
 import contextlib
+import errno
 import io
 import os
 import re
@@ -18,10 +19,11 @@ from typing import BinaryIO
 
 import msgspec
 
-from fleettrio._util.files import make_folder, sync_files, sync_folder
+from fleettrio._util.files import exists, is_folder, make_folder, sync_files, sync_folder
+from fleettrio.deploy.backup.saving import unreadable
 from fleettrio.errors import FleetTrioError
 from fleettrio.runs.git.worktree_files import delete
-from fleettrio.runs.host.store import DATABASE, RunStore, run_folders
+from fleettrio.runs.host.store import DATABASE, RunStore, is_denied, run_folders
 from fleettrio.runs.host.upkeep import describe, excuse_attempts, unsaved_work
 from fleettrio.runs.model.records import RunError
 
@@ -39,15 +41,20 @@ class _Piece(msgspec.Struct, omit_defaults=True):
 
 
 def save_runs(runs_dir: Path, warnings: list[str]) -> Iterator[bytes]:
-    """Yield the pieces of every run, and add a warning for each that cannot be read. May raise `OSError`."""
+    """Yield the pieces of every run, and add a warning for each that is damaged. May raise `FleetTrioError`."""
     saved: dict[tuple[int, str], bytes] = {}
-    for folder in run_folders(runs_dir):
-        if unsaved := unsaved_work(folder):
-            warnings.append(f"left out a part of a run: {unsaved}")
-        try:
-            yield from map(msgspec.msgpack.encode, _save(RunStore(folder), saved))
-        except RunError as error:
-            warnings.append(f"left out a run: {error}")
+    try:
+        for folder in run_folders(runs_dir):
+            if is_denied(folder):
+                raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(folder))
+            if unsaved := unsaved_work(folder):
+                warnings.append(f"left out a part of a run: {unsaved}")
+            try:
+                yield from map(msgspec.msgpack.encode, _save(RunStore(folder), saved))
+            except RunError as error:
+                warnings.append(f"left out a run: {error}")
+    except OSError as error:
+        raise unreadable(error.filename or runs_dir, error) from None
 
 
 def _save(store: RunStore, saved: dict[tuple[int, str], bytes]) -> Iterator[_Piece]:
@@ -70,14 +77,14 @@ def _save(store: RunStore, saved: dict[tuple[int, str], bytes]) -> Iterator[_Pie
                     yield from _split(name, found.st_mode, file)
                 if found.st_nlink > 1:
                     saved[found.st_ino, path.name] = name
-    if folder.exists():
+    if exists(folder):
         yield from _split(os.fsencode(f"{folder.name}/{DATABASE}"), 0o600, io.BytesIO(image))
 
 
 def _walk(*paths: Path) -> Iterator[Path]:
     for path in paths:
         yield path
-        if path.is_dir() and not path.is_symlink():
+        if not path.is_symlink() and is_folder(path):
             with contextlib.suppress(FileNotFoundError):
                 yield from _walk(*sorted(path.iterdir(), key=lambda child: child.name == "objects"))
 

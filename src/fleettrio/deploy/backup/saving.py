@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio._util.files import list_names, read_regular
+from fleettrio._util.files import exists, is_file, list_names, read_regular
 from fleettrio.bridge.amq.root import Root
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import written_settings
@@ -34,6 +34,11 @@ _LOGIN_FILES = ("password_file", "ca_file")
 _RELATIVE_PATHS = ("bridge.root", "log.file")
 
 
+def unreadable(path: Path | str, error: OSError) -> FleetTrioError:
+    """Build the error for a file that belongs in the backup, and cannot be read."""
+    return FleetTrioError(f"cannot back up {path}: {error.strerror}", hint="make it readable, or use --store-only")
+
+
 class Collector:
     """Reads the files of one home. Raises `FleetTrioError` if one cannot be read, or could not rebuild the host."""
 
@@ -54,13 +59,19 @@ class Collector:
         settings = written_settings(paths.config_file) or {}
         self._root = Root(bridge_root(paths, settings))
         self._areas = areas_of(paths, self._root)
+        try:
+            self._collect(paths)
+        except OSError as error:
+            raise unreadable(error.filename, error) from None
+
+    def _collect(self, paths: Paths) -> None:
         for folder in _FOLDERS:
             # Reversed, because a key that is being rotated moves from `rotation.json` to `host.json`.
             self._add_all(*(f"{folder}/{name}" for name in reversed(list_names(self._path(folder)))))
         self._add_all(SETTINGS, BRIDGE_SETTINGS, "bridge/host-id", "bridge/identity")
         for name in (SETTINGS, BRIDGE_SETTINGS):
             self._add_references(name)
-        if paths.links_file.exists() and self._add("links", paths.links_file):
+        if exists(paths.links_file) and self._add("links", paths.links_file):
             self.contents = msgspec.structs.replace(self.contents, links=self.contents.files.pop("links"))
 
     def _save_logins(self, paths: Paths) -> None:
@@ -76,20 +87,19 @@ class Collector:
 
     def _add_all(self, *names: str) -> None:
         for name in filter(is_saved, names):
-            if self._path(name).is_file():
+            if is_file(self._path(name)):
                 self._add(name, self._path(name))
 
     def _add(self, name: str, path: Path) -> bool:
         """Save the file unless it is missing or too large, and return whether it was saved."""
         real = Path(os.path.realpath(path))
         try:
-            if not real.is_file() or real.stat().st_size > _FILE_LIMIT:
+            if not is_file(real) or real.stat().st_size > _FILE_LIMIT:
                 self.warnings.append(f"left out {path}, which is not a file of at most {_FILE_LIMIT >> 20} MiB")
                 return False
             self.contents.files[name] = read_regular(real, _FILE_LIMIT)
         except OSError as error:
-            hint = "make it readable, or use --store-only"
-            raise FleetTrioError(f"cannot back up {path}: {error.strerror}", hint=hint) from None
+            raise unreadable(path, error) from None
         self.sources.add(real)
         return True
 

@@ -10,7 +10,7 @@ import shutil
 import time
 from pathlib import Path
 
-from fleettrio._util.files import sync_folder
+from fleettrio._util.files import entries_of, is_folder, sync_folder
 from fleettrio.deploy.broker.installation import BrokerNodeError
 from fleettrio.deploy.broker.settings import BrokerFiles
 from fleettrio.identity.private_files import read_private, write_private
@@ -95,7 +95,7 @@ def set_aside(files: BrokerFiles) -> Path:
 
 
 def _database_folders(files: BrokerFiles) -> list[Path]:
-    return [entry for entry in files.data_folder.glob("*") if entry.is_dir()]
+    return [entry for entry in entries_of(files.data_folder) if is_folder(entry)]
 
 
 def _read(files: BrokerFiles, name: str) -> str:

@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio._util.files import SQLITE_DURABILITY, list_names
+from fleettrio._util.files import SQLITE_DURABILITY, exists, list_names
 from fleettrio.runs.host.migration import migrate
 from fleettrio.runs.model.graph import Graph, Node
 from fleettrio.runs.model.judge import Judgement, judge
@@ -47,8 +47,18 @@ _last_judgement: dict[tuple[Path, int], Judgement] = {}
 
 
 def run_folders(runs_dir: Path) -> list[Path]:
-    """List the runs. One that is being created or removed has a hidden name."""
-    return [runs_dir / name for name in list_names(runs_dir) if (runs_dir / name / DATABASE).exists()]
+    """List the runs, even those that cannot be read. One that is being created or removed has a hidden name."""
+    folders = (runs_dir / name for name in list_names(runs_dir))
+    return [folder for folder in folders if is_denied(folder) or exists(folder / DATABASE)]
+
+
+def is_denied(folder: Path) -> bool:
+    """Return whether the permissions of a run's folder or database keep this user from reading it."""
+    try:
+        # Not by opening it: closing a file releases the locks that other threads hold on it.
+        return exists(folder / DATABASE) and not os.access(folder / DATABASE, os.R_OK, effective_ids=True)
+    except PermissionError:
+        return True
 
 
 def stored_runs(runs_dir: Path) -> list[Run]:

@@ -1,10 +1,14 @@
-"""What `prune`, `restore` and the like do to runs, without a runner. Functions block, and raise `FleetTrioError`."""
+"""What `prune`, `restore` and the like do to runs, without a runner. Functions block.
+
+They raise `FleetTrioError` or `OSError`.
+"""
 
 import contextlib
 import shlex
 from pathlib import Path
 
 from fleettrio._util.answers import shorten
+from fleettrio._util.files import entries_of
 from fleettrio._util.phrases import name_list
 from fleettrio._util.process_trees import end_tree
 from fleettrio._util.shell_commands import end_commands
@@ -13,7 +17,7 @@ from fleettrio.runs.git.objects import write_durably
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.host import edits, views
 from fleettrio.runs.host.consequences import changing_tasks
-from fleettrio.runs.host.store import RunStore, run_folders
+from fleettrio.runs.host.store import RunStore, is_denied, run_folders
 from fleettrio.runs.model import states
 from fleettrio.runs.model.records import Run, RunError, now_ms
 from fleettrio.schema.runs import Combined, MergedRun
@@ -31,7 +35,7 @@ def describe(run: Run) -> str:
 
 def unsaved_work(folder: Path) -> str:
     """Say where a run has work that no fetch can get, if it has any."""
-    if not any((path := folder / "set-aside").glob("*")):
+    if not entries_of(path := folder / "set-aside"):
         return ""
     return f"checkouts that could not be saved are only in {path}; copy what you need, and delete that folder"
 
@@ -95,6 +99,10 @@ def damage_of(store: RunStore) -> RunError | None:
                 store.task(n)
     except RunError as error:
         folder = store.folder
+        if is_denied(folder):
+            hint = f"make this user the owner of {folder} and its files, with the right to read and write them"
+            return RunError("damaged", f"the run cannot continue, because this user may not read {folder}", hint)
+
         fetch = ["git", "fetch", str(folder / "repo.git"), f"refs/kept/*:refs/fleettrio/recovered/{folder.name}/*"]
         hint = (
             f"to get its commits, run `{shlex.join(fetch)}` in a clone on its host; unfinished work is in "
@@ -117,7 +125,7 @@ def erase_tasks(runs_dir: Path, msg_ids: set[str]) -> list[Path]:
             continue
         for n in numbers:
             edits.erase(store, n)
-            kept += (path for path in (folder / "repo.git", folder / "checkouts") if any(path.glob("*")))
+            kept += (path for path in (folder / "repo.git", folder / "checkouts") if entries_of(path))
     return kept
 
 

@@ -11,7 +11,7 @@ from fleettrio._util.answers import MAX_BODY_BYTES, cut_answer, shorten
 from fleettrio.errors import FAILED
 from fleettrio.runs.git.repository import Repository
 from fleettrio.runs.git.secrets import PRIVATE
-from fleettrio.runs.host.store import DATABASE, RunStore, is_disk_full
+from fleettrio.runs.host.store import DATABASE, RunStore, is_denied, is_disk_full
 from fleettrio.runs.host.verdicts import shown_verification, verification_of
 from fleettrio.runs.model import states
 from fleettrio.runs.model.answers import answers_of, last_answer
@@ -158,7 +158,8 @@ def _shown(task: Task | Node) -> str:
 
 def unreadable(store: RunStore, host: str) -> RunSummary:
     """Describe a run whose database cannot be read. Its folder's name stands for its own. May raise `OSError`."""
-    changed_at = (store.folder / DATABASE).stat().st_mtime_ns // 1_000_000
+    file = store.folder if is_denied(store.folder) else store.folder / DATABASE
+    changed_at = file.stat().st_mtime_ns // 1_000_000
     return RunSummary(
         id=store.folder.name,
         name=store.folder.name,

@@ -31,6 +31,7 @@ from fleettrio.identity.rotation import next_key
 from fleettrio.runs.host.store import RunStore
 from fleettrio.wire.fleet import DEFAULT_GRANTS, HostKey
 from tests.support.e2e.teams import new_project
+from tests.support.permissions import denied
 from tests.support.store_damage import PAGE_BYTES, alter, zero_page
 from tests.support.stored_runs import stored_run
 
@@ -319,6 +320,16 @@ def test_runs_are_restored_with_shared_objects_once_and_leave_nothing_in_the_sto
         assert os.access(folder / "include/.env", os.X_OK)
     assert file.stat().st_size < 4 * PIECE_BYTES
     assert new.paths.store.stat().st_size < PIECE_BYTES
+
+
+def test_backup_fails_and_names_what_it_may_not_read(desk, file, tmp_path):
+    desk.write("harness/mine.toml", "")
+    run = stored_run(desk.paths, new_project(tmp_path)).folder
+    for path, mode in {run: 0, run / "run.db": 0, run / "include": 0o400, desk.folder / "harness": 0o400}.items():
+        with denied(path, mode):
+            result = desk.run("backup", file)
+        assert (result.code, file.exists()) == (FAILED, False)
+        assert f"cannotbackup{path.parent}" in "".join(result.err.split())  # the line is wrapped
 
 
 def test_restore_keeps_the_newer_run_of_the_home(desk, file, tmp_path):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import trio
 
-from fleettrio._util.files import read_regular, remove_tree
+from fleettrio._util.files import entries_of, exists, read_regular, remove_tree
 from fleettrio._util.phrases import name_list
 from fleettrio._util.sizes import format_size
 from fleettrio.daemon.agents.launch.errors import LaunchError
@@ -81,11 +81,14 @@ class Projects:
         return found
 
     def _has_worktree(self, path: Path) -> bool:
-        """Return whether any worktree may need the repository, even one whose link a move of the home has broken."""
-        for entry in path.glob(".git/worktrees/*"):
-            link = read_link(entry / "gitdir")
-            if link is None or link.parent.exists() or (self._folder.with_name("worktrees") / entry.name).exists():
-                return True
+        """Return whether any worktree may need the repository, even one that is unreadable or has a broken link."""
+        try:
+            for entry in entries_of(path / ".git/worktrees"):
+                link = read_link(entry / "gitdir")
+                if link is None or exists(link.parent) or exists(self._folder.with_name("worktrees") / entry.name):
+                    return True
+        except OSError:
+            return True
         return False
 
     def _find(self, project: str) -> Path | None:

@@ -15,6 +15,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
+from fleettrio._util.files import exists
 from fleettrio.daemon.git.unsaved import linked_git_dir, read_link
 from fleettrio.wire.causal import is_object_id
 
@@ -31,9 +32,13 @@ def recorded_git_dir(path: Path) -> Path | None:
 
 
 def trusted_git_dir(path: Path) -> Path | None:
-    """Return the git directory of a worktree, or None if the link to it has been changed."""
+    """Return the git directory of a worktree, or None if the link to it has been changed, or cannot be checked."""
     git_dir = linked_git_dir(path)
-    return git_dir if not _file(path, "").exists() or recorded_git_dir(path) == git_dir else None
+    try:
+        is_recorded = exists(_file(path, ""))
+    except OSError:
+        return None
+    return git_dir if not is_recorded or recorded_git_dir(path) == git_dir else None
 
 
 def base_of(path: Path) -> str:
@@ -76,7 +81,7 @@ def unfetched_in(folder: Path) -> dict[str, int]:
 
 def fetched_by(path: Path, host: str) -> list[str]:
     """Return the commits that `host` has, or else the base. Return nothing if the worktree needs no fetch."""
-    if not _file(path, ".fetched").exists():
+    if not exists(_file(path, ".fetched")):
         return []
     return [*filter(is_object_id, _read(path, f".fetched-{host}"))] or [base_of(path) or _NO_COMMIT]
 

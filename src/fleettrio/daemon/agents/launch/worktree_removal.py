@@ -16,7 +16,7 @@ from pathlib import Path
 
 import trio
 
-from fleettrio._util.files import remove_tree
+from fleettrio._util.files import is_folder, remove_tree
 from fleettrio._util.processes import environment_of, working_in
 from fleettrio._util.transfers import FileError
 from fleettrio.daemon.agents.launch import worktree_records as records
@@ -45,7 +45,11 @@ async def remove_worktree(path: Path, host: str = "", *, discard_ignored: bool =
     `host` is the one that asks. The note contains file names, so sanitise it before display. Calls must not overlap, or
     two branches could each be deleted because the other has its commits.
     """
-    if not await trio.Path(path).is_dir():
+    try:
+        is_present = await trio.to_thread.run_sync(is_folder, path)
+    except OSError as error:
+        return _kept(f"it could not be checked for unsaved work ({error})", path)
+    if not is_present:
         return await _finish_removal(path)
     was_recorded = records.recorded_git_dir(path) is not None
     await trio.to_thread.run_sync(repair_worktree, path)

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import trio
 
 from fleettrio._util.environment import inheritable
-from fleettrio._util.files import remove_tree
+from fleettrio._util.files import is_folder, remove_tree
 from fleettrio._util.observe import get_logger
 from fleettrio.config.paths import Paths
 from fleettrio.daemon.methods.agents.delegates import Delegates
@@ -68,7 +68,7 @@ class Runners:
         return store
 
     def _existing(self, run_id: str) -> RunStore:
-        if not (run_id.isalnum() and (self.folder / run_id).is_dir()):
+        if not (run_id.isalnum() and is_folder(self.folder / run_id)):
             text = f"{self._host} has no such run; it may have expired, or been pruned"
             raise RunError("no-such-run", text, "the branches that you have fetched remain")
         return RunStore(self.folder / run_id)
