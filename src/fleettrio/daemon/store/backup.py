@@ -27,7 +27,7 @@ from typing import BinaryIO
 from fleettrio._util.files import sync_files, sync_folder
 from fleettrio.daemon.clock import SystemClock
 from fleettrio.daemon.store.downgrade import secure_restored
-from fleettrio.daemon.store.errors import STATEMENT_ERRORS, damaged, store_error
+from fleettrio.daemon.store.errors import STATEMENT_ERRORS, damaged, is_full, no_room, store_error
 from fleettrio.daemon.store.health import StoreHealth
 from fleettrio.daemon.store.integrity import open_read_only, verify
 from fleettrio.daemon.store.lock import hold_lock
@@ -43,7 +43,7 @@ _SPARE_PAGES = 256
 
 def back_up(store: Path, target: Path, host: str, files: bytes = b"", pieces: Iterable[bytes] = ()) -> None:
     """Write a consistent, compact copy of the store and `files` to `target`, replacing it. May raise `StoreError`."""
-    with drafted(target, f"backing up {store} to {target}") as draft:
+    with drafted(target, f"backing up {store} to {target}", store) as draft:
         _write_backup(store, draft, host, files, pieces)
         os.replace(draft, target)
         sync_folder(target.parent)
@@ -51,7 +51,7 @@ def back_up(store: Path, target: Path, host: str, files: bytes = b"", pieces: It
 
 def open_unnamed_backup(store: Path, host: str, files: bytes = b"", pieces: Iterable[bytes] = ()) -> BinaryIO:
     """Return what `back_up` would write, as an open file that is already deleted. May raise `StoreError`."""
-    with drafted(store, f"backing up {store} in its folder") as draft:
+    with drafted(store, f"backing up {store} in its folder", store) as draft:
         _write_backup(store, draft, host, files, pieces)
         return draft.open("rb")
 
@@ -127,7 +127,7 @@ def restore(
     """
     name = name or backup
     make_private_folder(store.parent)
-    with hold_lock(store), drafted(store, f"restoring {name}") as draft:
+    with hold_lock(store), drafted(store, f"restoring {name}", backup) as draft:
         with _open_backup(backup, name) as source, _copy(source, name, draft, host, solo) as copy:
             if copy.execute("PRAGMA freelist_count").fetchone()[0] > _SPARE_PAGES:  # where the pieces were
                 copy.execute("VACUUM")
@@ -154,6 +154,8 @@ def _open_backup(backup: Path, name: Path) -> Iterator[sqlite3.Connection]:
                 raise damaged(f"{name} is damaged: its end is missing")
             yield source
     except (*STATEMENT_ERRORS, StoreError) as error:
+        if is_full(error):  # it concerns the draft, and `drafted` says how much room that needs
+            raise
         problem = error if isinstance(error, StoreError) else store_error(error, f"restoring {name}")
         if problem.reason in ("corrupt", "foreign"):
             problem.hint = _NOT_A_BACKUP
@@ -184,8 +186,11 @@ def _copy(
 
 
 @contextlib.contextmanager
-def drafted(target: Path, operation: str) -> Iterator[Path]:
-    """Yield an empty private file next to `target`, and remove it afterwards. Turn failures into `StoreError`."""
+def drafted(target: Path, operation: str, source: Path | None = None) -> Iterator[Path]:
+    """Yield an empty private file next to `target`, and remove it afterwards. Turn failures into `StoreError`.
+
+    `source` is the store that is to be copied, if its size is known.
+    """
     draft = target.with_name(f".fleettrio-{secrets.token_hex(4)}.draft")
     try:
         os.close(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
@@ -194,6 +199,8 @@ def drafted(target: Path, operation: str) -> Iterator[Path]:
         finally:
             draft.unlink(missing_ok=True)
     except (*STATEMENT_ERRORS, OSError) as error:
+        if source and is_full(error):
+            raise no_room(operation, target.parent, source.stat().st_size, "any runs") from error
         raise store_error(error, operation) from error
 
 

@@ -1,8 +1,11 @@
 """Translate SQLite errors into `StoreError`, with a reason code and a hint."""
 
 import errno
+import shutil
 import sqlite3
+from pathlib import Path
 
+from fleettrio._util.sizes import format_size
 from fleettrio.errors import StoreError
 
 STATEMENT_ERRORS = (sqlite3.Error, OverflowError, UnicodeError)
@@ -53,6 +56,19 @@ def _code(error: BaseException) -> int | None:
 def is_corrupt(error: BaseException) -> bool:
     """Return whether `error` means that the file is damaged."""
     return _code(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+
+
+def is_full(error: BaseException) -> bool:
+    """Return whether `error` means that the disk, or the user's quota, is full."""
+    return _code(error) == sqlite3.SQLITE_FULL
+
+
+def no_room(operation: str, folder: Path, size: int, rest: str) -> StoreError:
+    """Build the error for a copy of a store of `size` bytes that `folder` cannot hold. `rest` needs room too."""
+    free = format_size(shutil.disk_usage(folder).free)
+    needed = f"about {format_size(size)} for a copy of the store, and more for {rest}"
+    message = f"{operation} failed (disk-full): it needs {needed}, but {folder} has {free} free"
+    return StoreError(message, reason="disk-full", hint=SPACE_FIX)
 
 
 def damaged(message: str) -> StoreError:

@@ -36,7 +36,7 @@ class Repaired(msgspec.Struct, frozen=True):
 
 def repair(store: Path, host: str, now: WallMs) -> Repaired:
     """Replace the store by a new one with all its readable rows. Raise `StoreError` if a daemon is running."""
-    with hold_lock(store), drafted(store, f"repairing {store}") as draft:
+    with hold_lock(store), drafted(store, f"repairing {store}", store) as draft:
         with open_read_only(store) as source, contextlib.closing(sqlite3.connect(draft, isolation_level=None)) as copy:
             migrate(copy, draft, MIGRATIONS[: _readable_version(source, store)], now)
             copy.execute("BEGIN")

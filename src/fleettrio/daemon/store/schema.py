@@ -6,13 +6,16 @@ fleettrio is refused.
 """
 
 import contextlib
+import functools
 import os
+import shutil
 import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 
 from fleettrio._util.files import SQLITE_DURABILITY
 from fleettrio.core.state.clock_guard import CREATED_SETTING
+from fleettrio.daemon.store.errors import is_full, no_room
 from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 
@@ -306,14 +309,47 @@ def schema_version(connection: sqlite3.Connection, path: Path, newest: int = len
 def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Migration], at: WallMs) -> int:
     """Upgrade the file to the latest schema in a single transaction, and return its previous version.
 
-    Raise `StoreError` (`newer-schema` or `foreign`) before changing anything, or `sqlite3.Error` after rolling back.
+    Raise `StoreError` (`newer-schema`, `foreign` or `disk-full`) or `sqlite3.Error`, and leave the file as it was.
     """
     newest = len(migrations)
     version = schema_version(connection, path, newest)
     if version == newest:
         return version
-    if version > 0:
-        _back_up(connection, backup_path(path, version))
+    if version == 0:
+        _upgrade(connection, version, migrations, at)
+    else:
+        _upgrade_with_backup(connection, path, version, migrations, at)
+    return version
+
+
+def _upgrade_with_backup(
+    connection: sqlite3.Connection, path: Path, version: int, migrations: Sequence[Migration], at: WallMs
+) -> None:
+    """Keep a copy of the old store, and upgrade it. A disk that is too full keeps the room that it had."""
+    (size,) = connection.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").fetchone()
+    lack_of_room = functools.partial(no_room, f"upgrading {path}", path.parent, size, "the changes")
+    if shutil.disk_usage(path).free < size:  # trying would fill the disk for other programs too
+        raise lack_of_room()
+
+    copy = backup_path(path, version)
+    try:
+        _back_up(connection, copy)
+    except (sqlite3.Error, OSError) as error:
+        if is_full(error):
+            raise lack_of_room() from error
+        raise
+
+    try:
+        _upgrade(connection, version, migrations, at)
+    except sqlite3.Error as error:
+        if is_full(error):
+            copy.unlink()  # the store itself is unchanged
+            connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()  # frees what was rolled back
+            raise lack_of_room() from error
+        raise
+
+
+def _upgrade(connection: sqlite3.Connection, version: int, migrations: Sequence[Migration], at: WallMs) -> None:
     connection.execute("BEGIN IMMEDIATE")
     try:
         for step in migrations[version:]:
@@ -321,12 +357,11 @@ def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Mig
                 connection.execute(statement)
         if version == 0:
             connection.execute("INSERT INTO setting(key, value) VALUES (?, ?)", (CREATED_SETTING, str(at)))
-        connection.execute(f"PRAGMA user_version = {newest}")
+        connection.execute(f"PRAGMA user_version = {len(migrations)}")
         connection.execute("COMMIT")
     finally:
         if connection.in_transaction:
             connection.execute("ROLLBACK")
-    return version
 
 
 def clear_index(connection: sqlite3.Connection) -> None:
@@ -339,8 +374,11 @@ def _back_up(connection: sqlite3.Connection, target: Path) -> None:
     """Back up the database atomically, by writing a temporary file and renaming it."""
     draft = target.with_name(f"{target.name}.draft")
     os.close(os.open(draft, os.O_CREAT | os.O_TRUNC | os.O_WRONLY | os.O_NOFOLLOW, 0o600))
-    with contextlib.closing(sqlite3.connect(draft)) as copy:
-        for pragma in SQLITE_DURABILITY:
-            copy.execute(pragma)
-        connection.backup(copy)
-    os.replace(draft, target)
+    try:
+        with contextlib.closing(sqlite3.connect(draft)) as copy:
+            for pragma in SQLITE_DURABILITY:
+                copy.execute(pragma)
+            connection.backup(copy)
+        os.replace(draft, target)
+    finally:
+        draft.unlink(missing_ok=True)
