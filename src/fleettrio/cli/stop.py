@@ -180,7 +180,7 @@ def prune(runs: tuple[str, ...], yes: bool, as_json: bool) -> int:
     With run:NAME or run:NAME@HOST, it removes only that run, once it has ended, even if its work is not merged or
     fetched. Its branches stay.
     """
-    from fleettrio.cli.runs.prune import prune_here, prune_named  # not at start-up: `stop` does not need them
+    from fleettrio.cli.runs.prune import note_store_copies, prune_here, prune_named  # `stop` does not need them
 
     if not _are_runs(runs):
         raise click.UsageError("name each run as run:NAME or run:NAME@HOST")
@@ -189,6 +189,7 @@ def prune(runs: tuple[str, ...], yes: bool, as_json: bool) -> int:
     else:
         with connect() as client:
             pruned = Pruned(prune_here(client, remove=yes))
+        note_store_copies()
     if as_json:
         print_json(pruned)
     for orphan in pruned.orphans if not as_json else ():

@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import os
 
 from fleettrio._util.phrases import name_list
 from fleettrio._util.transfers import FileError
@@ -9,6 +10,8 @@ from fleettrio.cli.common.output import note, warn
 from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.cli.runs.session import Session
 from fleettrio.client.connection import CallFailed, Client
+from fleettrio.config.paths import resolve_paths
+from fleettrio.daemon.store.copies import describe_copies
 from fleettrio.git.projects.packs import first_commit, opened
 from fleettrio.git.projects.pieces import persist
 from fleettrio.git.safety import find_worktree_root
@@ -44,6 +47,12 @@ def prune_named(addresses: tuple[str, ...], *, remove: bool) -> list[Orphan]:
             if repo and orphans[-1].gone:
                 forget(repo, run.id)
     return orphans
+
+
+def note_store_copies() -> None:
+    """Name the copies of the store. `prune` keeps them, because each may be the only way back."""
+    if copies := describe_copies(resolve_paths(os.environ).store):
+        note(copies)
 
 
 def _repository() -> contextlib.AbstractContextManager[ScratchRepository | None]:

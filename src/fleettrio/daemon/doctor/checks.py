@@ -32,6 +32,7 @@ from fleettrio.daemon.fleet.trust import TrustReloader
 from fleettrio.daemon.notify import Notifier
 from fleettrio.daemon.regions.admin import RelayAdmin
 from fleettrio.daemon.runtime.executor import Executor
+from fleettrio.daemon.store.copies import describe_copies
 from fleettrio.daemon.views.reasons import REVOKED
 from fleettrio.daemon.views.status_text import describe_pause
 from fleettrio.daemon.views.times import ago
@@ -127,7 +128,8 @@ class Diagnostics:
             checks.append(Check("rights", True, f"other hosts' rights over the agents here: {rights}"))
         checks += surplus_grants(gateway.fleet)
         if not self._store_problems():
-            checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
+            details = (f"{self._executor.store.size_bytes() // 1024} KiB", describe_copies(self._config.paths.store))
+            checks.append(Check("store", True, "; ".join(filter(None, details))))
         if used := self._executor.files_bytes():
             limit = self._executor.files.blobs.limits.store_bytes
             checks.append(Check("files", True, f"attachments use {format_size(used)} of {format_size(limit)}"))
