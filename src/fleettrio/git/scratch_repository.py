@@ -136,6 +136,19 @@ class ScratchRepository:
         env = without_programs(git_environment(str(self.tree), user_config=True), self.settings)
         return self._run((), command, env, given=given)
 
+    def fetch(self, objects: Iterable[str]) -> None:
+        """Have a partial clone get `objects` from its remote, or fail.
+
+        Unlike all other methods, this uses the network, with the user's own settings and credentials. Call it only for
+        a command that the operator has given in this clone.
+        """
+        env = without_programs(os.environ, self.settings)
+        data = "".join(f"{name}\n" for name in objects)
+        # Packing asks for all missing objects in one request, and knows which remotes have promised them.
+        command = ("pack-objects", "-q", "--stdout", "--window=0")
+        with open(os.devnull, "wb") as discarded:
+            self._run((f"--git-dir={self.git_dir}",), command, env, data=data, output=discarded)
+
     def git(
         self,
         *command: str,

@@ -8,6 +8,7 @@ import pytest
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.testing.fleet import Fleet
 from tests.support.e2e.teams import new_project
+from tests.support.repositories import Repo
 from tests.support.runs import CHECK, QUIET_PROFILE, advice, changed, review, run
 
 UPDATE = "fleettrio review --update"
@@ -126,3 +127,19 @@ def test_a_pushed_series_is_replaced_and_a_merged_one_can_only_be_pruned(box, re
     assert (code, {task["combined"] for task in report["tasks"]}) == (0, {"yes"})
     box.cli("prune", "--yes", cwd=repo.folder)  # it keeps the other projects' runs
     assert repo.git("branch", "--format=%(refname:short)") == "main"
+
+
+def test_a_partial_clone_gets_the_files_of_the_commits_that_a_pull_has_passed(box, repo, tmp_path):
+    repo.git("config", "uploadpack.allowFilter", "true")
+    repo.git("clone", "-q", "--config", "user.name=lead", repo.folder.as_uri(), str(tmp_path / "clone"))
+    clone = Repo(tmp_path / "clone")
+    clone.git("fetch", "-q", "--filter=blob:none", "origin")  # which makes it a partial clone
+    assert run(box, clone, ["DO: touch added"], "--wait").code == 0
+
+    for text in ("first", "second"):
+        repo.commit(0, "lead", notes=text)
+    clone.git("pull", "-q", "--ff-only")
+    assert "?" in clone.git("rev-list", "--objects", "--missing=print", "HEAD")
+
+    assert advice(box, clone, "--update") == (0, [MERGE])
+    assert merge(clone) == ["added"]

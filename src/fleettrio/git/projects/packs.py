@@ -4,7 +4,9 @@ A pack holds only objects, so its sender chooses no ref, setting or path. git ch
 """
 
 import contextlib
+import errno
 import os
+import shutil
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -47,8 +49,17 @@ def git_errors(tree: str | Path, *, confined: bool) -> Iterator[None]:
             error.hint = "ask the operator to do it" if confined else "correct that, and try again"
         raise
     except OSError as error:
-        hint = "check the permissions, and that TMPDIR has free space"
+        is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+        hint = _space_hint(tree) if is_full else "check the path and its permissions"
         raise FileError(f"cannot use {tree}: {error}", reason="git-failed", hint=hint, exit_code=FAILED) from None
+
+
+def _space_hint(tree: str | Path) -> str:
+    """Name the disk that is full. Work on a repository writes to two, and a failed write names no file."""
+    scratch = tempfile.gettempdir()
+    if shutil.disk_usage(scratch).free < shutil.disk_usage(tree).free:
+        return f"free some space in {scratch}, or set TMPDIR to another folder"
+    return f"free some space on the disk that holds {tree}"
 
 
 def first_commit(repo: ScratchRepository) -> str:
@@ -87,6 +98,19 @@ def write_pack(
     except BaseException:
         path.unlink(missing_ok=True)
         raise
+
+
+def fetch_missing(repo: ScratchRepository, commit: str, shared: Iterable[str]) -> None:
+    """Complete a partial clone's history from the `shared` commits to `commit`. A pull gets only the newest files."""
+    revisions = "".join(f"{revision}\n" for revision in (commit, *(f"^{each}" for each in shared)))
+    asked: set[str] = set()
+    while True:  # a tree that has arrived may name further objects
+        listed = repo.git("rev-list", "--objects", "--quiet", "--missing=print", "--stdin", data=revisions)
+        missing = {line.removeprefix("?") for line in listed.splitlines()} - asked
+        if not missing:
+            return
+        repo.fetch(missing)
+        asked |= missing
 
 
 def import_pack(repo: ScratchRepository, path: Path, *commits: str) -> None:

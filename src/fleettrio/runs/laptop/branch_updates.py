@@ -8,7 +8,7 @@ from fleettrio._util.usertext import escaped
 from fleettrio.errors import USAGE
 from fleettrio.git.packing import Limit
 from fleettrio.git.projects.branches import current_ref, list_refs, resolve
-from fleettrio.git.projects.packs import present, write_pack
+from fleettrio.git.projects.packs import fetch_missing, present, write_pack
 from fleettrio.git.projects.pieces import persist
 from fleettrio.git.projects.sending import upload
 from fleettrio.git.scratch_repository import ScratchRepository
@@ -152,6 +152,8 @@ def send_branch(
 
     prepared: PreparedRun = persist(call, "run.prepare", PrepareRun(run.host, results.profiles))
     shared = present(repo, filter(None, (run.base, run.head, run.combined.commit)))
+    if repo.is_partial:
+        fetch_missing(repo, position.commit, shared)
     limit = Limit(prepared.limit, f"raise `[files] message_bytes` on {run.host}, or rebase by hand")
     write_pack(repo, [position.commit], shared, pack := repo.folder / "pack", limit, thin=False)
     upload(call, "run.upload", run.host, prepared.transfer, prepared.piece, pack, progress)

@@ -18,7 +18,7 @@ from fleettrio._util.files import make_folder, sync_files
 from fleettrio._util.usertext import escaped
 from fleettrio.git.projects.packs import present
 from fleettrio.git.scratch_repository import SUBMODULE, ScratchRepository
-from fleettrio.runs.git.worktree_files import files_below
+from fleettrio.runs.git.worktree_files import delete, files_below
 from fleettrio.runs.host.views import bounded
 from fleettrio.runs.laptop.diffs import origin_of
 from fleettrio.schema.runs import RunTask, RunView
@@ -143,8 +143,11 @@ def _copy_of(repo: ScratchRepository, run: str, files: list[str]) -> Path:
 
 def _save(tree: Path, files: list[str], copy: Path) -> None:
     draft = copy.with_suffix(f".{os.getpid()}")
-    for name in files:
-        make_folder((draft / name).parent)
-        shutil.copy2(tree / name, draft / name, follow_symlinks=False)
-    sync_files(draft / name for name in files if not (draft / name).is_symlink())
-    draft.rename(copy)
+    try:
+        for name in files:
+            make_folder((draft / name).parent)
+            shutil.copy2(tree / name, draft / name, follow_symlinks=False)
+        sync_files(draft / name for name in files if not (draft / name).is_symlink())
+        draft.rename(copy)
+    finally:
+        delete(draft)  # an incomplete copy must not pass for the real one
