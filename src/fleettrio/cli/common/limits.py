@@ -124,7 +124,8 @@ def type_of(field: str) -> msgspec.inspect.Type:
 
 @functools.cache
 def _requests() -> dict[str, type[msgspec.Struct]]:
-    kinds = (RunRequest, RunOptions, ExtraOptions, *(params for params, _ in METHODS.values()))
+    kinds: list[type[msgspec.Struct]] = [RunRequest, RunOptions, ExtraOptions]
+    kinds += (params for params, _ in METHODS.values())
     return {kind.__name__: kind for kind in kinds}
 
 
