@@ -69,6 +69,7 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     stream: Literal["lines", "stream-json", "acp"] = "lines"
     bracketed_paste: bool = False
     composer_is_last_line: bool = False
+    composer_edge: list[str] = []
     draft_ornament: str = ""
     placeholder: list[str] = []
     pasted: list[str] = []
@@ -115,6 +116,8 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     """Matches the input box; the last match on the screen is used. The group `draft` captures unsubmitted text."""
     composer_is_last_line: bool
     """If True, only the last non-empty line can be the composer, and only while the cursor is past column 0."""
+    composer_edge: re.Pattern[str] | None
+    """Matches the composer's border up to its right edge. A sidebar beyond that column is ignored."""
     draft_ornament: str
     """Border characters to strip from the `draft` group."""
     placeholder: re.Pattern[str] | None
@@ -269,6 +272,7 @@ def parse_harness(name: str, data: bytes) -> Harness:
         bracketed_paste=file.bracketed_paste,
         composer=composer,
         composer_is_last_line=file.composer_is_last_line,
+        composer_edge=_compile(name, "composer_edge", file.composer_edge),
         draft_ornament=file.draft_ornament,
         placeholder=_compile(name, "placeholder", file.placeholder),
         pasted=_compile(name, "pasted", file.pasted),
@@ -340,7 +344,7 @@ def _draft(harness: Harness, screen: Screen) -> str | None:
     lines = _trim_blank_lines(screen.lines)
     if harness.composer_is_last_line:
         lines = lines[-1:] if screen.facts.cursor_x else ()
-    text = "\n".join(lines)
+    text = "\n".join(_within_edge(harness.composer_edge, lines))
     matches = collections.deque(harness.composer.finditer(text), maxlen=1)
     if not matches:
         return None
@@ -351,6 +355,14 @@ def _draft(harness: Harness, screen: Screen) -> str | None:
     if harness.placeholder is not None and harness.placeholder.fullmatch(draft):
         return ""
     return draft
+
+
+def _within_edge(edge: re.Pattern[str] | None, lines: tuple[str, ...]) -> tuple[str, ...]:
+    """Cut the lines at the column where the last border ends."""
+    borders = filter(None, map(edge.search, reversed(lines))) if edge else iter(())
+    if (border := next(borders, None)) is None:
+        return lines
+    return tuple(line[: border.end()].rstrip() for line in lines)
 
 
 def _trim_blank_lines(lines: tuple[str, ...]) -> tuple[str, ...]:

@@ -33,8 +33,6 @@ RETRY_S = 2.5
 ATTEMPTS = 3
 REDRAW_S = 1.0
 """Timeout for a program to draw the effect of a key."""
-CONFIRM_S = 0.3
-"""The pause before confirming a hidden request. It is short: 5 s after each press, opencode forgets all presses."""
 RESTORE_S = 3.0
 """Timeout for a program to restore the prompt, after it has recorded the end of the turn."""
 SETTLE_S = 0.3
@@ -105,8 +103,7 @@ class KeyInterrupter:
         confirm = self._harness.interrupt_confirm
         await self._press(before, key)
         view = await self._watch(
-            CONFIRM_S if before.shows(confirm) else RETRY_S,  # the pattern may be for a screen that hides the request
-            lambda view: self._has_ended(view) or (view.shows(confirm) and not before.shows(confirm)),
+            RETRY_S, lambda view: self._has_ended(view) or (view.shows(confirm) and not before.shows(confirm))
         )
         if view.shows(confirm) and not self._has_ended(view):
             await self._press(view, self._harness.interrupt_key)

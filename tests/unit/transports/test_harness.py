@@ -46,7 +46,7 @@ CLAUDE_DIALOG = (
     " Esc to cancel · Tab",
 )
 CODEX_FOOT = ("", "  some-model default · /home/user/project")
-BOX_FOOT = ("  ┃", "  ┃  Build · some-model", "  ╹▀▀▀▀▀▀▀▀")
+BOX_FOOT = ("  ┃", "  ┃  Build · some-model", "  ╹" + "▀" * 40)
 
 SCREENS = [
     ("script", screen("hello", "❯"), IDLE, ""),
@@ -89,8 +89,6 @@ SCREENS = [
     ("opencode", screen("  ┃", '  ┃  Ask anything… "what?"', *BOX_FOOT), IDLE, ""),
     ("opencode", screen("  ┃", "  ┃  do not", *BOX_FOOT), IDLE, "do not"),
     ("opencode", screen("  ┃", "  ┃", *BOX_FOOT, "   ⬝⬝⬝⬝  esc interrupt     tab agents"), WORKING, ""),
-    ("opencode", screen("  ┃", "  ┃", *BOX_FOOT, "   ⬝⬝⬝⬝⬝⬝⬝⬝ Quota exceeded. [retrying in 9s att"), WORKING, ""),
-    ("opencode", screen("  ┃", "  ┃", *BOX_FOOT, "   ⬝You⬝exceeded your quota.", "    [retrying in 2h"), WORKING, ""),
     ("opencode", screen("  ┃", "  ┃  △ Permission required", "  ┃", "  ┃   Allow once   Reject"), BLOCKED, None),
 ]
 

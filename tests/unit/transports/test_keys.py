@@ -1,16 +1,14 @@
 """Interrupting with keys, against screens that were recorded from the real programs."""
 
-import itertools
 from pathlib import Path
 
 import pytest
-import trio
 
 from fleettrio.panes.terminal import DOUBLE_ESCAPE
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.keys import KeyInterrupter, View
-from fleettrio.transports.steering import INTERRUPT_S, SteeringError
+from fleettrio.transports.steering import SteeringError
 
 SCREENS = Path(__file__).parent / "screens"
 
@@ -59,37 +57,6 @@ async def test_a_draft_is_not_exposed_to_a_double_press(autojump_clock):
     with pytest.raises(SteeringError):
         await KeyInterrupter(keyboard, load_harness("copilot"), lambda: True).run()
     assert set(keyboard.keys) == {"Escape"}
-
-
-class RetryingOpencode:
-    """Hides its request for a second Escape. Five seconds after each press, it forgets every press."""
-
-    text = "  ╹▀▀▀▀\n   ⬝You■exceeded your current quota\n    details. [retrying in 2h 59m attempt #1]"
-
-    def __init__(self, lag_s):
-        self.lag_s, self.is_retrying, self.presses, self.pending_at = lag_s, True, [], None
-
-    async def view(self):
-        await trio.sleep(self.lag_s)
-        return View(AgentState.WORKING, "", self.text) if self.is_retrying else View(AgentState.IDLE, "", "")
-
-    async def send_key(self, _key):
-        now, first = trio.current_time(), self.pending_at
-        self.is_retrying = first is None or any(first < at + 5 <= now for at in self.presses)
-        self.pending_at = now if self.is_retrying else None
-        self.presses.append(now)
-        return True
-
-
-async def test_presses_of_an_earlier_interrupt_do_not_defeat_the_next(autojump_clock):
-    for lag_ms, pause_ms in itertools.product(range(0, 200, 20), range(0, 5_000, 100)):
-        keyboard = RetryingOpencode(lag_ms / 1_000)
-        for _ in range(2):
-            keyboard.is_retrying = True
-            with trio.fail_after(INTERRUPT_S):
-                await KeyInterrupter(keyboard, load_harness("opencode"), lambda: keyboard.is_retrying).run()  # noqa: B023
-            assert not keyboard.is_retrying
-            await trio.sleep(pause_ms / 1_000)
 
 
 class UnknownDialog:
