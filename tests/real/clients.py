@@ -98,7 +98,7 @@ class Client:
         return self
 
     @contextlib.contextmanager
-    def running(self, mode, options="", after_setup="true", role=""):
+    def running(self, mode, options="", after_setup="true", role="", shares_server=False):
         """Start the client with `fleettrio CLIENT` (mode `launch`), or by itself after `setup` and `attach`.
 
         Mode `attach` is for a home in which another client has already been set up. `after_setup` is a shell command.
@@ -108,8 +108,9 @@ class Client:
             command = f"fleettrio {self.harness} --name {self.name} --role {shlex.quote(role)} -- {options}"
         else:
             attach = f"fleettrio attach --name {self.name} --here --harness {self.harness}"
+            own_server = "" if shares_server else self.facts.own_server
             setup = f"fleettrio setup {self.harness} --yes && {after_setup}"
-            command = f'{setup} && eval "$({attach})" && clear && {self.harness} {options}'
+            command = f'{setup} && eval "$({attach})" && clear && {self.harness} {own_server} {options}'
         self.tmux("new-session", "-d", "-x", "150", "-y", "45", "-c", str(self.work), "sh")
         try:
             self.keys(command, "Enter")

@@ -29,6 +29,8 @@ RESULT = "result of a tool: "
 UNFINISHED, CUT_OFF = "unfinished", "cut-off"
 DEFERRED = ("Monitor", "TaskStop")
 """Tools that Claude Code runs although its requests do not list them."""
+OPENCODE_SUMMARY = "## Objective"
+"""A heading of the template that opencode's compaction must fill in."""
 Json = dict[str, Any]
 
 
@@ -270,6 +272,8 @@ class Model(ThreadingHTTPServer):
     def decide(self, request):
         """Return (final message, tool, arguments), or None for an API error."""
         tools = tool_names(request)
+        if OPENCODE_SUMMARY in "".join(new_input(request)):
+            return f"{OPENCODE_SUMMARY}\nsummary", "", {}
         if not tools:  # a side request, such as the session title
             return "title", "", {}
         text = "\n".join(new_input(request))

@@ -98,12 +98,6 @@ def test_a_client_in_a_terminal(desk, harness):
         run(client, "--fresh", after=[typed])
 
 
-@pytest.mark.clients("opencode")
-def test_the_server_of_opencode_does_not_reach_the_previous_session(desk, free_tcp_port):
-    with Client("opencode", *desk).running("launch", f"--port {free_tcp_port}") as client:
-        run(client, "--fresh", after=[run(client), run(client)])
-
-
 @pytest.mark.clients("codex")
 def test_a_screen_that_was_only_wiped_gives_no_false_success(desk):
     with Client("codex", *desk).running("launch") as client:

@@ -5,14 +5,12 @@ import secrets
 import pytest
 
 from fleettrio._util.process_list import all_processes
-from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, Request, as_stream, fleet, word
 from tests.real.harnesses import TERMINALS
 from tests.real.model import UNFINISHED, Model
 
 AGENT = "real@desk"
-PANES = [*TERMINALS, "opencode-http"]
 
 
 class Remote:
@@ -52,12 +50,11 @@ class Remote:
 @pytest.fixture(scope="module")
 def session(request, broker):
     harness, _, variant = request.param.partition("-")
-    with fleet(broker, "desk", "laptop") as hosts, Model() as model, held_port() as holder:
-        options = f"--port {holder.getsockname()[1]}" if variant == "http" else ""
+    with fleet(broker, "desk", "laptop") as hosts, Model() as model:
         hosts["desk"].ok("host", "grant", "laptop", "--own")
         hosts.carry(hosts["laptop"])
         client = Client(harness, hosts["desk"], model)
-        with as_stream(client) if variant == "stream" else client.running("launch", options):
+        with as_stream(client) if variant == "stream" else client.running("launch"):
             wait_until("laptop knows the agent", lambda: hosts["laptop"].agent(AGENT))
             remote = Remote(hosts["laptop"], client, request.param)
             remote.assert_answers()
@@ -67,7 +64,7 @@ def session(request, broker):
 def pytest_generate_tests(metafunc):
     """Order the tests by session, so that each client starts once."""
     has_terminal = "terminal" in metafunc.fixturenames
-    metafunc.parametrize("session", PANES if has_terminal else [*PANES, "claude-stream"], indirect=True)
+    metafunc.parametrize("session", TERMINALS if has_terminal else [*TERMINALS, "claude-stream"], indirect=True)
 
 
 @pytest.fixture
@@ -94,7 +91,6 @@ def test_interrupt_before_the_first_token_leaves_the_next_task_unharmed(remote):
     assert running.result() == (3, [])
     assert queued.result() == (0, [(text, True)])
     assert len(remote.model.saw(f"SAY {text}")) == 1
-    assert (queued.via() == "http") == (remote.kind == "opencode-http")
     wait_until("peek shows the answer", lambda: text in remote.peek()["output"])
 
 

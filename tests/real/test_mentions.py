@@ -169,14 +169,6 @@ def test_as_the_first_prompt_of_a_spawned_agent(harness):
         assert_no_file_is_read(client, send, forms=[form], is_exact=harness != "claude")
 
 
-@pytest.mark.clients("opencode")
-def test_by_http(free_tcp_port):
-    with installed("opencode") as client, client.running("launch", f"--port {free_tcp_port}"):
-        client.assert_answers()
-        assert_no_file_is_read(client, sender(client))
-        assert "http" in client.host.ok("inbox", "--sent", "--all", "--json").text
-
-
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_by_acp(program):
     with installed(program, AcpClient) as client, client.detached_afterwards():

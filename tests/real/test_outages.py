@@ -135,15 +135,15 @@ def test_task_that_is_interrupted_at_a_limit_is_withdrawn(client):
 
 @on("opencode")
 @pytest.mark.parametrize("columns", ["70", "150"])
-def test_retry_is_interrupted_although_its_error_covers_the_footer(client, columns):
+def test_retry_is_interrupted(client, columns):
     client.tmux("resize-window", "-x", columns)
-    client.model.begin_outage("credit", 3 * 3600)
+    client.model.begin_outage("overload", 3 * 3600)
     task = client.send(f"SAY {word()}")
     wait_unavailable(client)
-    client.wait_screen("retrying in")
+    client.wait_screen("Retrying in")
     client.host.ok("cancel", "--interrupt", task.id)
     assert ending(task)[1] == END_DETAILS["interrupt"]
-    assert "retrying in" not in client.screen()
+    assert "Retrying in" not in client.screen()
 
 
 @on("claude")

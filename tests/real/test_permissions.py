@@ -101,15 +101,16 @@ def test_user_can_answer_at_once_and_a_later_denial_is_refused(broker, harness):
         assert task.result() == (0, [("done", True)])
 
 
-@pytest.mark.parametrize(("harness", "tool"), [("claude", "Agent"), ("opencode", "task")])
+@pytest.mark.parametrize(("harness", "tool"), [("claude", "Agent"), ("opencode", "subagent")])
 def test_request_of_a_subagent_is_approved(broker, harness, tool):
     with (
         two_hosts(broker, 600) as (operator, laptop, model),
         Client(harness, laptop, model).running("launch") as client,
     ):
-        path, kind = client.work / word(), "general-purpose" if harness == "claude" else "general"
+        path = client.work / word()
+        kind = {"subagent_type": "general-purpose"} if harness == "claude" else {"agent": "general"}
         operator.wait_listed()
-        client.prompt(client.call(tool, description="test", prompt=client.touch(path), subagent_type=kind))
+        client.prompt(client.call(tool, description="test", prompt=client.touch(path), **kind))
         assert operator.decide("approve", operator.wait_dialog(path)) == 0
         wait_until("the tool runs", path.exists)
         client.wait_status("idle")

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import Client, word
 from tests.real.model import Model
@@ -42,13 +41,10 @@ def wait_question(host, token=None, other_than=""):
     return wait_until("a question arrives", lambda: [one for one in questions(host, token) if one != other_than])[0]
 
 
-@pytest.fixture(scope="class", params=["claude", "opencode-keys", "opencode-http"])
+@pytest.fixture(scope="class", params=["claude", "opencode"])
 def session(request, broker):
-    harness, _, variant = request.param.partition("-")
-    with held_port() as holder:
-        options = f"--port {holder.getsockname()[1]}" if variant == "http" else ""
-        with running(broker, harness, options) as running_session:
-            yield running_session
+    with running(broker, request.param) as running_session:
+        yield running_session
 
 
 class TestQuestions:

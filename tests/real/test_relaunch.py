@@ -112,8 +112,8 @@ def test_base_url_returns_in_a_shell_without_it(client):
 @pytest.mark.parametrize("client", ["opencode"], indirect=True)
 def test_agent_whose_permissions_were_in_a_variable_returns_only_with_it(client):
     file = client.home / ".config/opencode/opencode.json"
-    file.write_text(json.dumps(without(json.loads(file.read_text()), "permission")))
-    client.env["OPENCODE_CONFIG_CONTENT"] = '{"permission":{"bash":"ask"}}'
+    file.write_text(json.dumps(without(json.loads(file.read_text()), "permissions")))
+    client.env["OPENCODE_CONFIG_CONTENT"] = '{"permissions":[{"action":"shell","resource":"*","effect":"ask"}]}'
     with client.running("launch"):
         client.assert_answers()
         reboot(client)

@@ -36,15 +36,6 @@ def test_message_queued_before_the_start_is_answered_by_tool(desk, harness):
         assert request.result() == (0, [("early", False)])
 
 
-@pytest.mark.clients("opencode")
-def test_opencode_with_a_server_is_reached_by_http(desk, free_tcp_port):
-    with Client("opencode", *desk).running("launch", f"--port {free_tcp_port}") as client:
-        client.assert_answers()
-        request = client.send("SAY served")
-        assert request.result() == (0, [("served", True)])
-        assert request.via() == "http"
-
-
 @pytest.mark.needs("headless")
 @pytest.mark.parametrize("harness", TERMINALS)
 def test_waiting_hook_does_not_keep_a_headless_run_alive(desk, harness):

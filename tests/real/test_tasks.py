@@ -124,7 +124,7 @@ def wait_notification(client, text):
     wait_until("it is queued", lambda: any(queued.search(f.read_text()) for f in transcripts.glob("*/*.jsonl")))
 
 
-def subagent(client, prompt):
+def subagent(client, prompt, is_background=True):
     match client.harness:
         case "claude":
             return client.call("Agent", description="test", prompt=prompt)
@@ -132,7 +132,7 @@ def subagent(client, prompt):
             return client.call("spawn_agent", message=prompt, task_name=word(), fork_turns="none")
         case "codex":
             return client.call("spawn_agent", message=prompt)
-    return client.call("task", description="test", prompt=prompt, subagent_type="general")
+    return client.call("subagent", description="test", prompt=prompt, agent="general", background=is_background)
 
 
 def relayed(model, result):
@@ -156,7 +156,7 @@ def test_the_model_is_told_how_its_tasks_are_answered(client):
 def test_the_model_is_told_again_after_compaction(client):
     assert give(client, "SAY first").result() == (0, [("first", True)])
     client.prompt("/compact")
-    client.wait_screen("Context compacted|Compaction ·.* · ")
+    client.wait_screen("Context compacted|─ Compaction · .* out")
     assert give(client, f"SAY {(text := word())}").result() == (0, [(text, True)])
     assert f"you are {client.name}@lab" in client.model.saw(text)[0]
 
@@ -164,7 +164,7 @@ def test_the_model_is_told_again_after_compaction(client):
 # --- subagents
 
 
-@on("claude", "codex", "codex-v2", "claude-stream")
+@on("claude", "codex", "codex-v2", "claude-stream", "opencode")
 @pytest.mark.parametrize("restarts", [False, True], ids=["", "restart"])
 def test_the_answer_follows_the_subagent(client, restarts):
     gate, result = word(), word()
@@ -177,7 +177,7 @@ def test_the_answer_follows_the_subagent(client, restarts):
     assert answer_of(task) == result
 
 
-@on("claude", "codex", "codex-v2", "claude-stream")
+@on("claude", "codex", "codex-v2", "claude-stream", "opencode")
 @pytest.mark.parametrize("command", ["interrupt", "cancel"])
 def test_an_interrupt_ends_a_task_that_waits_for_a_subagent(client, command):
     gate, result, address = word(), word(), f"{client.name}@lab"
@@ -195,7 +195,7 @@ def test_a_turn_that_lasts_as_long_as_its_subagent_gives_the_answer(client):
     """Claude Code goes on while its subagent runs, and all the text after its last call is the answer."""
     gate, interim, result = word(), word(), word()
     reactions = [(RESULT, f"SAY {interim}")] if client.route == "claude-acp" else []
-    task = give(client, subagent(client, f"HOLD {gate} {relayed(client.model, result)}"), *reactions)
+    task = give(client, subagent(client, f"HOLD {gate} {relayed(client.model, result)}", False), *reactions)
     client.wait_model(gate)
     if reactions:  # the program keeps the prompt open only if the subagent outlasts this record
         wait_until("the first result", lambda: f'"result":"{interim}"' in (client.home / ACP_OUTPUT).read_text())
@@ -203,7 +203,7 @@ def test_a_turn_that_lasts_as_long_as_its_subagent_gives_the_answer(client):
     assert answer_of(task) == (f"{interim}\n\n{result}" if reactions else result)
 
 
-@on("claude", "codex", "codex-v2", "claude-stream")
+@on("claude", "codex", "codex-v2", "claude-stream", "opencode")
 def test_the_model_answers_for_a_subagent_that_fails(client):
     gate, result = word(), word()
     reactions = (RESULT, "SAY started"), ("scripted failure", f"SAY {result}")

@@ -1,22 +1,33 @@
 """A fake of the parts of opencode's HTTP server that fleettrio uses, served from threads on a free loopback port.
 
 A session is busy from a prompt until a status request has observed the turn or, if `hold` is set, until `finish`.
-As in opencode, `abort` drops the session's queued prompts and leaves its permission requests open.
+As in opencode, a prompt enters the history when its turn starts, and an interrupt closes the session's dialog.
 """
 
 import base64
 import json
 import threading
+import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 
 __all__ = ("OpencodeServer",)
 
+_NOT_FOUND = 404, b"{}"
+
+
+def _data(value: object) -> tuple[int, bytes]:
+    return 200, json.dumps({"data": value}).encode()
+
+
+def _id_of(prompt: str) -> str:
+    return f"msg_{zlib.crc32(prompt.encode())}"
+
 
 class OpencodeServer:
     """A context manager that runs the fake server.
 
-    `sessions` holds the existing session ids, and `asking` holds the ids of open permission requests.
+    `sessions` holds the existing session ids, and `asking` those with an open permission request.
     """
 
     def __init__(self, *sessions: str, password: str = "", deaf: bool = False) -> None:
@@ -63,28 +74,33 @@ class OpencodeServer:
             if path in self.odd:
                 return self.odd[path]
             match method, path.partition("?")[0].strip("/").split("/"):
-                case "GET", ["session", "status"]:
-                    return 200, json.dumps(self._status()).encode()
-                case "GET", ["permission"]:
-                    return 200, json.dumps([{"id": one, "sessionID": one} for one in self.asking]).encode()
-                case "GET", ["session", name] if name in self.sessions:
-                    return 200, json.dumps({"id": name}).encode()
-                case "POST", ["session", name, "prompt_async"] if name in self.sessions:
-                    return self._prompt(name, json.loads(body))
-                case "POST", ["session", name, "abort"] if name in self.sessions:
-                    self.busy.pop(name, None)
-                    self.queue = [entry for entry in self.queue if entry[0] != name]
-                    return 200, b"true"
-                case "POST", ["permission", name, "reply"] if name in self.asking:
-                    self.asking.remove(name)
-                    return 200, b"true"
-                case "GET", ["session", name, "message"] if name in self.sessions:
-                    messages = [{"parts": [{"type": "text", "text": text}]} for text in self.turns]
-                    return 200, json.dumps(messages).encode()
-            return 404, b"{}"
+                case "GET", ["api", "session", "active"]:
+                    return _data(self._status())
+                case _, ["api", "session", name, *route] if name in self.sessions:
+                    return self._answer_session(name, method, route, body)
+            return _NOT_FOUND
+
+    def _answer_session(self, name: str, method: str, route: list[str], body: bytes) -> tuple[int, bytes]:
+        match method, route:
+            case "GET", ["permission"]:
+                return _data([{"sessionID": name}] if name in self.asking else [])
+            case "GET", ["form"]:
+                return _data([])
+            case "POST", ["prompt"]:
+                return self._prompt(name, json.loads(body)["text"])
+            case "POST", ["interrupt"]:
+                self.asking = [one for one in self.asking if one != name]
+                self.busy.pop(name, None)
+                self._start_queued([name])
+                return 200, b'{"interrupted":true}'
+            case "GET", ["message"]:
+                return _data([{"type": "user", "text": text} for text in reversed(self.turns)])
+            case "GET", ["message", prompt] if prompt in map(_id_of, self.turns):
+                return _data({"id": prompt})
+        return _NOT_FOUND
 
     def _status(self) -> dict[str, Any]:
-        statuses = {name: {"type": "busy"} for name in self.busy}
+        statuses = {name: {"type": "running"} for name in self.busy}
         if not self.hold:
             finished = [name for name, was_seen in self.busy.items() if was_seen]
             self.busy = dict.fromkeys(set(self.busy) - set(finished), True)
@@ -99,16 +115,13 @@ class OpencodeServer:
                 self.turns.append(text)
                 self.busy[name] = False
 
-    def _prompt(self, name: str, request: Any) -> tuple[int, bytes]:
-        text = "".join(part["text"] for part in request["parts"])
-        if self.deaf:
-            return 204, b""
+    def _prompt(self, name: str, text: str) -> tuple[int, bytes]:
         if name in self.busy:
             self.queue.append((name, text))
-            return 204, b""
-        self.turns.append(text)
-        self.busy[name] = False
-        return 204, b""
+        elif not self.deaf:
+            self.turns.append(text)
+            self.busy[name] = False
+        return _data({"id": _id_of(text)})
 
     def _handler(self) -> type[BaseHTTPRequestHandler]:
         owner = self
@@ -120,8 +133,7 @@ class OpencodeServer:
                 body = self.rfile.read(int(self.headers.get("content-length") or 0))
                 status, response = owner.answer(self.command, self.path, self.headers.get("authorization") or "", body)
                 self.send_response(status)
-                if status != 204:
-                    self.send_header("content-length", str(len(response)))
+                self.send_header("content-length", str(len(response)))
                 self.end_headers()
                 self.wfile.write(response)
 

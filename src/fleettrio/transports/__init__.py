@@ -1,7 +1,7 @@
 """Transports, which deliver a message from the daemon to an agent on the same host.
 
-- `base` defines the `Transport` protocol. `factory` builds an agent's transport, `fallback` chains several, and
-  `plugins` loads third-party ones.
+- `base` defines the `Transport` protocol. `factory` builds an agent's transport, and `plugins` loads third-party
+  ones.
 - `terminal`, `tmux` and `herdr` type into a terminal, guided by the program descriptions in `harness`.
 - `process` runs a command per message, and `stream` writes to a long-running `child_process`.
 - `http`, `codex_queue` and `input_file` use the native interfaces of opencode, Codex and Qwen Code.

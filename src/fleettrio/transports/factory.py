@@ -13,13 +13,11 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.acp.command import ACP, AcpCommand
-from fleettrio.integrations.harnesses import find_integration
 from fleettrio.transports.acp import AcpTransport
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.child_process import ChildProcess
 from fleettrio.transports.client_program import client_environment, client_pid
 from fleettrio.transports.codex_queue import CodexQueue
-from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.http import HttpTransport
@@ -85,9 +83,8 @@ def pull_transport() -> NullTransport:
 
 def transport_key(entity: Entity) -> tuple[object, ...]:
     """Return the fields that determine an agent's transport. It can be reused while they are unchanged."""
-    api = _api_of(entity)
-    session = entity.session if api or entity.transport == "herdr" else ""
-    return (entity.transport, entity.target, entity.harness, entity.pid, entity.tty, entity.program, api, session)
+    session = entity.session if entity.transport == "herdr" else ""
+    return (entity.transport, entity.target, entity.harness, entity.pid, entity.tty, entity.program, session)
 
 
 def open_transport_or_null(
@@ -103,61 +100,13 @@ def open_transport_or_null(
 def open_transport(
     entity: Entity, env: Mapping[str, str], token: str = "", *, echoes: PromptConfirmations | None = None
 ) -> Transport:
-    """Build the transport for `entity`, as a fallback chain if more than one applies.
+    """Build the transport for `entity`.
 
     `env` is the agent's environment. Processes started for the agent receive it, with `token` as `FLEETTRIO_TOKEN`.
     `echoes` supplies delivery confirmations from the agent's prompt hook.
 
     Raises `ConfigError` for an unknown transport or harness, or a target that the transport cannot use.
     """
-    transports = [*_api_transports(entity, env, echoes), _configured_transport(entity, env, token, echoes)]
-    return transports[0] if len(transports) == 1 else FallbackTransport(transports)
-
-
-def open_fallback(name: str, entity: Entity, env: Mapping[str, str], echoes: PromptConfirmations) -> Transport:
-    """Build the transport that a harness's record names, for the session of the client in the agent's terminal.
-
-    Raises `ConfigError` if it is not installed or cannot reach that session.
-    """
-    match name:
-        case InputFile.name:
-            return InputFile(arguments_of(client_pid(entity)), resolve_paths(env).run_dir, echoes)
-        case CodexQueue.name:
-            return CodexQueue(entity.session, env=client_environment(entity, env), echoes=echoes)
-    if not entity.session:
-        raise ConfigError([f"no hook has named the session of {entity.name}"])
-    return open_plugin(name, entity.session, load_harness(entity.harness), without_secrets(env))
-
-
-def transport_names(entity: Entity) -> tuple[str, ...]:
-    """Return the names of an agent's transports, in the order in which they are tried."""
-    return ("http", entity.transport) if _has_api(entity) else (entity.transport,)
-
-
-def _has_api(entity: Entity) -> bool:
-    """Return whether the agent runs in a terminal and is also reachable through its harness's HTTP server."""
-    return bool(_api_of(entity) and entity.session) and entity.transport not in WITHOUT_TERMINAL
-
-
-def _api_of(entity: Entity) -> str:
-    """Return the URL of the agent's server if its harness accepts messages there, or else an empty string."""
-    integration = find_integration(entity.harness)
-    return entity.api if integration and integration.has_http_api else ""
-
-
-def _api_transports(entity: Entity, env: Mapping[str, str], echoes: PromptConfirmations | None) -> list[Transport]:
-    if not _has_api(entity):
-        return []
-    try:
-        return [HttpTransport(entity.api, entity.session, env=env, echoes=echoes)]
-    except ConfigError as error:
-        log.warning("cannot use the agent's HTTP server as a transport", agent=entity.name, problem=str(error))
-        return []
-
-
-def _configured_transport(
-    entity: Entity, env: Mapping[str, str], token: str, echoes: PromptConfirmations | None
-) -> Transport:
     harness = load_harness(entity.harness)
     match entity.transport:
         case "tmux":
@@ -192,6 +141,21 @@ def _configured_transport(
         case "pull":
             return pull_transport()
     return open_plugin(entity.transport, entity.target, harness, without_secrets(env))
+
+
+def open_fallback(name: str, entity: Entity, env: Mapping[str, str], echoes: PromptConfirmations) -> Transport:
+    """Build the transport that a harness's record names, for the session of the client in the agent's terminal.
+
+    Raises `ConfigError` if it is not installed or cannot reach that session.
+    """
+    match name:
+        case InputFile.name:
+            return InputFile(arguments_of(client_pid(entity)), resolve_paths(env).run_dir, echoes)
+        case CodexQueue.name:
+            return CodexQueue(entity.session, env=client_environment(entity, env), echoes=echoes)
+    if not entity.session:
+        raise ConfigError([f"no hook has named the session of {entity.name}"])
+    return open_plugin(name, entity.session, load_harness(entity.harness), without_secrets(env))
 
 
 def _stream_folder(entity: Entity, env: Mapping[str, str]) -> Path:

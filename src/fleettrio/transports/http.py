@@ -2,13 +2,11 @@
 
 1. Only loopback servers are contacted, without proxies or redirects. Each request uses its own connection and is
    limited in time and response size.
-2. A session that the server does not list as busy is idle. One that waits for a permission is listed as busy, so
-   pending permission requests are queried too. A request from any session blocks delivery, because all sessions of a
-   server share one terminal.
-3. `prompt_async` returns before the turn starts. The outcome is `submitted` only once the session is seen to be busy or
-   the prompt hook reports the nonce.
+2. A session that the server does not list as active is idle. One that waits for a permission or a form is listed as
+   active, so those are queried too. A request of its subagent leaves it working.
+3. The server queues a prompt, which can still be withdrawn. The outcome is `submitted` only once the prompt is in the
+   session's history, or the prompt hook reports the nonce.
 4. A 4xx status or a failed connection proves that no prompt was created. Any other failure gives `unconfirmed`.
-5. `abort` leaves the turn's permission requests open, and their dialog on the screen, so an interrupt rejects them.
 """
 
 from __future__ import annotations
@@ -16,7 +14,6 @@ from __future__ import annotations
 import base64
 import contextlib
 import re
-import weakref
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlsplit
@@ -39,13 +36,11 @@ TURN_S: Final = 10.0
 POLL_S: Final = 0.05
 OUTPUT_MESSAGES: Final = (20, 2)
 """How many messages `output` asks for, and how many if that response is too large."""
-USER, PASSWORD = "OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD"
+PASSWORDS = ("OPENCODE_PASSWORD", "OPENCODE_SERVER_PASSWORD")
+"""The variables from which opencode itself reads the password."""
 
 _LOOPBACK_HOSTS = ("127.0.0.1", "localhost", "::1")
-_SESSION = re.compile(r"[A-Za-z0-9_-]{1,128}")
-
-_locks: weakref.WeakValueDictionary[tuple[str, int, str], trio.Lock] = weakref.WeakValueDictionary()
-"""One lock per session, shared by all transports, so that an observed turn belongs to the prompt just sent."""
+_SESSION_PATH = re.compile(r"/session/([A-Za-z0-9_-]{1,128})")
 
 
 class ResponseError(FleetTrioError):
@@ -82,40 +77,44 @@ async def _call(server: str, method: str, path: str, headers: dict[str, str], co
     return response.status, bytes(body)
 
 
+class _Response[T](msgspec.Struct):
+    data: T
+
+
+class _Prompt(msgspec.Struct):
+    id: str
+
+
 class _ToolState(msgspec.Struct):
     status: str = ""
-    input: dict[str, Any] = {}
-    output: str = ""
+    input: Any = None
+    content: list[_Part] = []
 
 
 class _Part(msgspec.Struct):
     type: str
     text: str = ""
-    tool: str = ""
+    name: str = ""
     state: _ToolState | None = None
 
     def lines(self) -> str:
         if self.state is None:
             return self.text if self.type == "text" else ""
         arguments = msgspec.json.encode(self.state.input).decode()
-        return f"{self.tool} {arguments} ({self.state.status})\n{self.state.output}"
+        return "\n".join((f"{self.name} {arguments} ({self.state.status})", *map(_Part.lines, self.state.content)))
 
 
 class _Message(msgspec.Struct):
-    parts: list[_Part]
+    type: str
+    text: str = ""
+    content: list[_Part] = []
+
+    def lines(self) -> list[str]:
+        return [self.text] if self.type == "user" else [part.lines() for part in self.content]
 
 
-class _Permission(msgspec.Struct):
-    id: str
-    session: str = msgspec.field(name="sessionID")
-
-
-class _Session(msgspec.Struct):
-    parent: str | None = msgspec.field(name="parentID", default=None)
-
-
-def parse_api(api: str, session: str = "") -> tuple[str, int, str]:
-    """Parse `http://127.0.0.1:4096/session/ID`, or a base URL plus `session`, into (host, port, session).
+def parse_api(api: str) -> tuple[str, int, str]:
+    """Parse `http://127.0.0.1:4096/session/ID` into (host, port, session).
 
     Raises `ConfigError` for any other URL, in particular one for another machine.
     """
@@ -127,24 +126,21 @@ def parse_api(api: str, session: str = "") -> tuple[str, int, str]:
         raise ConfigError([f"{api!r} is not a valid URL: {error}"], hint=hint) from error
     if url.scheme != "http" or host not in _LOOPBACK_HOSTS or url.username or url.query or url.fragment:
         raise ConfigError([f"{api!r} is not a plain http:// URL of a server on this machine"], hint=hint)
-    path = re.fullmatch(r"/session/([^/]+)|/?", url.path)
-    session = session or (path and path[1]) or ""
-    if path is None or _SESSION.fullmatch(session) is None:
+    if (path := _SESSION_PATH.fullmatch(url.path)) is None:
         raise ConfigError([f"{api!r} does not contain a valid session id"], hint=hint)
-    return host, port or 80, session
+    return host, port or 80, path[1]
 
 
 def _authorization(env: Mapping[str, str]) -> dict[str, str]:
-    if not env.get(PASSWORD):
+    if not (password := next(filter(None, map(env.get, PASSWORDS)), "")):
         return {}
-    pair = f"{env.get(USER) or 'opencode'}:{env[PASSWORD]}"
-    return {"authorization": f"Basic {base64.b64encode(pair.encode()).decode()}"}
+    return {"authorization": f"Basic {base64.b64encode(f'opencode:{password}'.encode()).decode()}"}
 
 
 class HttpTransport:
-    """Delivers to the opencode session given by `api` and `session` (see `parse_api`). Raises `ConfigError`.
+    """Delivers to the opencode session given by `api` (see `parse_api`). Raises `ConfigError`.
 
-    `env` may contain the server's user name and password, in the variables that opencode itself reads.
+    `env` contains the server's password, in one of `PASSWORDS`.
     """
 
     name = "http"
@@ -153,16 +149,15 @@ class HttpTransport:
     def __init__(
         self,
         api: str,
-        session: str = "",
         *,
         env: Mapping[str, str] | None = None,
         echoes: PromptConfirmations | None = None,
         turn_s: float = TURN_S,
     ) -> None:
-        host, port, self._session = parse_api(api, session)
+        host, port, self._session = parse_api(api)
+        self._path = f"/api/session/{self._session}"
         self._address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self._auth = _authorization(env or {})
-        self._lock = _locks.setdefault((host, port, self._session), trio.Lock())
         self._confirmations = echoes
         self._turn_s = turn_s
 
@@ -181,57 +176,6 @@ class HttpTransport:
 
         If cancelled after the request has started, the prompt may or may not have been created.
         """
-        async with self._lock:
-            return await self._submit(reserved, text)
-
-    async def close(self) -> None:
-        """Do nothing: this transport holds no resources."""
-
-    async def output(self, lines: int) -> str:
-        """Return the texts and tool calls of the session's latest messages."""
-        for limit in OUTPUT_MESSAGES:
-            with contextlib.suppress(_Unavailable, ResponseError, msgspec.ValidationError):
-                found = await self._request("GET", f"/session/{self._session}/message?limit={limit}")
-                parts = (part for message in msgspec.convert(found, list[_Message]) for part in message.parts)
-                return "\n".join(filter(None, (part.lines().strip() for part in parts)))
-        raise UnreadableOutput("opencode's server did not return the session's messages")
-
-    async def interrupt(self, is_running: Callable[[], bool]) -> None:
-        """Abort the session's turn. A prompt that opencode has queued ends with it."""
-        try:
-            async with self._lock:
-                if not await self._is_busy() or not is_running():
-                    raise SteeringError("turn-over", "the turn has already ended")
-                await self._close_dialogs()  # first, because the plugin reports a reply as activity
-                await self._request("POST", f"/session/{self._session}/abort")
-                while await self._is_busy() and is_running():  # noqa: ASYNC110 - the server has to be polled
-                    await trio.sleep(POLL_S)
-                await self._close_dialogs()
-        except (_Unavailable, ResponseError, msgspec.ValidationError) as error:
-            raise SteeringError("not-interrupted", str(error)) from error
-
-    async def _is_busy(self) -> bool:
-        statuses = msgspec.convert(await self._request("GET", "/session/status"), dict[str, dict[str, Any]])
-        return statuses.get(self._session, {}).get("type") not in (None, "idle")
-
-    async def _close_dialogs(self) -> None:
-        """Close the dialogs, which an abort would leave open."""
-        await self._reject("permission", "reply", {"reply": "reject"})
-        with contextlib.suppress(_Unavailable, ResponseError, msgspec.ValidationError):  # earlier versions have none
-            await self._reject("question", "reject", None)
-
-    async def _reject(self, kind: str, action: str, body: object) -> None:
-        """Reject the open requests of the session and of its subagents."""
-        for request in msgspec.convert(await self._request("GET", f"/{kind}"), list[_Permission]):
-            with contextlib.suppress(_Unavailable):  # rejecting one request closes the others of its session
-                session: str | None = request.session
-                while session not in (None, self._session):
-                    found = await self._request("GET", f"/session/{quote(str(session), safe='')}")
-                    session = msgspec.convert(found, _Session).parent
-                if session:
-                    await self._request("POST", f"/{kind}/{quote(request.id, safe='')}/{action}", body)
-
-    async def _submit(self, reserved: Reserved, text: Text) -> Delivery:
         found = await self.reserve("now" if reserved.state is AgentState.WORKING else "idle")
         if isinstance(found, NotReady):
             return Delivery.nothing(found.why)
@@ -239,21 +183,47 @@ class HttpTransport:
             return Delivery.nothing("the session has changed since the readiness check")
         confirmed = self._confirmations.expect(text.nonce) if self._confirmations else None
         try:
-            prompt = {"parts": [{"type": "text", "text": text.framed}]}
-            await self._request("POST", f"/session/{self._session}/prompt_async", prompt)
+            prompt = await self._data(_Prompt, "POST", f"{self._path}/prompt", {"text": text.framed})
         except _Unavailable as error:
             return Delivery.nothing(str(error))
         except ResponseError as error:
             return Delivery.unconfirmed(str(error))
-        return await self._await_turn(confirmed, mid_turn=found.state is AgentState.WORKING)
+        return await self._await_turn(prompt, confirmed, mid_turn=found.state is AgentState.WORKING)
 
-    async def _await_turn(self, confirmed: trio.Event | None, *, mid_turn: bool) -> Delivery:
+    async def close(self) -> None:
+        """Do nothing: this transport holds no resources."""
+
+    async def output(self, lines: int) -> str:
+        """Return the texts and tool calls of the session's latest messages."""
+        for limit in OUTPUT_MESSAGES:
+            with contextlib.suppress(_Unavailable, ResponseError):
+                messages = await self._data(list[_Message], "GET", f"{self._path}/message?order=desc&limit={limit}")
+                texts = (text.strip() for message in reversed(messages) for text in message.lines())
+                return "\n".join(filter(None, texts))
+        raise UnreadableOutput("opencode's server did not return the session's messages")
+
+    async def interrupt(self, is_running: Callable[[], bool]) -> None:
+        """End the session's turn and its dialogs. As in opencode's terminal, a queued prompt then starts the next."""
+        try:
+            if not await self._is_active() or not is_running():
+                raise SteeringError("turn-over", "the turn has already ended")
+            await self._request("POST", f"{self._path}/interrupt?resume=true")
+            while await self._is_active() and is_running():  # noqa: ASYNC110 - the server has to be polled
+                await trio.sleep(POLL_S)
+        except (_Unavailable, ResponseError) as error:
+            raise SteeringError("not-interrupted", str(error)) from error
+
+    async def _is_active(self) -> bool:
+        return self._session in await self._data(dict[str, Any], "GET", "/api/session/active")
+
+    async def _await_turn(self, prompt: _Prompt, confirmed: trio.Event | None, *, mid_turn: bool) -> Delivery:
         with trio.move_on_after(self._turn_s):
             while True:
                 if confirmed is not None and confirmed.is_set():
                     return Delivery(DeliveryOutcome.SUBMITTED, "confirmed by the prompt hook", saw_work=True)
-                if not mid_turn and await self.state() in (AgentState.WORKING, AgentState.BLOCKED):
-                    return Delivery(DeliveryOutcome.SUBMITTED, "the session started a turn", saw_work=True)
+                with contextlib.suppress(_Unavailable, ResponseError):
+                    await self._request("GET", f"{self._path}/message/{quote(prompt.id, safe='')}")
+                    return Delivery(DeliveryOutcome.SUBMITTED, "the session's history has the prompt", saw_work=True)
                 await trio.sleep(POLL_S)
         if mid_turn:
             return Delivery.unconfirmed("mid-turn: the server accepted the message while the agent was working")
@@ -261,20 +231,24 @@ class HttpTransport:
 
     async def _check_session(self) -> Reserved | NotReady:
         try:
-            busy = await self._request("GET", "/session/status")
-            permissions = await self._request("GET", "/permission")
-            await self._request("GET", f"/session/{self._session}")
+            is_active = await self._is_active()
+            permissions = await self._data(list[Any], "GET", f"{self._path}/permission")
+            forms = await self._data(list[Any], "GET", f"{self._path}/form")
         except _Unavailable as error:
             return NotReady(AgentState.GONE, str(error), gone=True)
         except ResponseError as error:
             return NotReady(AgentState.UNKNOWN, str(error))
-        if not isinstance(busy, dict) or not isinstance(permissions, list):
-            return NotReady(AgentState.UNKNOWN, f"the server at {self._address} is not a supported opencode version")
-        if permissions:
-            return NotReady(AgentState.BLOCKED, "the agent is waiting at a permission prompt")
-        status = busy.get(self._session)
-        kind = status.get("type") if isinstance(status, dict) else "idle" if status is None else "busy"
-        return Reserved(self._session, AgentState.IDLE if kind == "idle" else AgentState.WORKING)
+        if permissions or forms:
+            return NotReady(AgentState.BLOCKED, "the agent is waiting at a dialog or permission prompt")
+        return Reserved(self._session, AgentState.WORKING if is_active else AgentState.IDLE)
+
+    async def _data[T](self, kind: type[T], method: str, path: str, body: object = None) -> T:
+        """Send a request, and return the `data` of its response. Raises as `_request` does."""
+        response = await self._request(method, path, body)
+        try:
+            return msgspec.convert(msgspec.convert(response, _Response).data, kind)
+        except msgspec.ValidationError as error:
+            raise ResponseError(f"the server at {self._address} is not a supported opencode version") from error
 
     async def _request(self, method: str, path: str, body: object = None) -> Any:
         """Send a request and return the decoded JSON, or None for an empty response.
@@ -290,7 +264,7 @@ class HttpTransport:
     def _decode(self, status: int, body: bytes, path: str) -> Any:
         match status:
             case 401 | 403:
-                raise _Unavailable(f"the server at {self._address} requires a password; set {PASSWORD} for the daemon")
+                raise _Unavailable(f"the server at {self._address} requires a password; attach with {PASSWORDS[0]} set")
             case 404:
                 raise _Unavailable(f"the server at {self._address} has no session {self._session}")
             case _ if 400 <= status < 500:

@@ -1,7 +1,6 @@
 """Transports other than tmux, on a real daemon: long-running stream programs, HTTP and plugins."""
 
 import contextlib
-import json
 import os
 import shlex
 import shutil
@@ -244,42 +243,3 @@ def test_attach_reports_invalid_harness_file(alpha: Host) -> None:
     assert done.code == 3
     assert "composer" in done.err
     assert "bad.toml" in done.err.replace("\n", "")
-
-
-def test_opencode_in_a_pane_uses_http_and_falls_back_to_tmux(alpha: Host, room: TmuxRoom) -> None:
-    """The fake agent draws the `script` layout, so a user's harness file assigns that layout to opencode."""
-    harnesses = alpha.paths.config_dir / "harness"
-    shutil.copy(SCRIPT_HARNESS, harnesses / "opencode.toml")
-    with OpencodeServer("ses_1") as server:
-        pane = room.place()
-        wait_until("the agent is on the screen", lambda: "stand-in agent" in room.screen(pane.pane))
-        attach = ("attach", "--name", "oc", "--pane", pane.target, "--harness", "opencode", "--json")
-        token = alpha.ok(*attach).json()["token"]
-        event = {"event": "session.created", "session": "ses_1", "api": server.url}
-        hook = [sys.executable, "-m", "fleettrio.clients.hook", "opencode"]
-
-        def announce_server() -> bool:
-            """Run the hook and check for the HTTP transport. On a busy machine the hook can time out, so retry."""
-            env = {**alpha.env, "FLEETTRIO_TOKEN": token}
-            subprocess.run(hook, env=env, input=json.dumps(event).encode(), check=True)
-            agent = alpha.agent("oc@alpha")
-            return agent is not None and "http" in agent.path
-
-        wait_until("the HTTP transport is available", announce_server)
-
-        first = alpha.ok("send", "oc", "by the server", "--wait=delivered", "--timeout", "90s", "--json").json()
-        assert [unframe(text) for text in server.turns] == ["by the server"]
-        assert view(alpha, first["messages"][0]["short"]).via == "http"
-
-        room.tmux("send-keys", "-l", "-t", pane.pane, "half typed")
-        wait_until("the draft shows", lambda: "❯ half typed" in room.screen(pane.pane))
-        second = alpha.ok("send", "oc", "around the draft?", "--json").json()["messages"][0]["short"]
-        wait_until("the draft blocks delivery", lambda: "draft" in view(alpha, second).sentence)
-        assert len(server.turns) == 1, "a draft blocks every transport"
-
-        server.close()
-        room.tmux("send-keys", "-t", pane.pane, "Enter")
-        wait_until("the message is delivered by tmux", lambda: len(pane.turns()) == 2)
-        assert pane.turns()[0] == "half typed"
-        assert unframe(pane.turns()[1]) == "around the draft?"
-        wait_until("the transport is recorded", lambda: view(alpha, second).via == "tmux")

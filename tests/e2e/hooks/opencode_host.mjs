@@ -1,47 +1,50 @@
-// A fake opencode: load a plugin, feed it one JSON event per line of stdin, and print the resulting prompt parts.
-// Usage: node opencode_host.mjs PLUGIN SERVER_URL
+// A fake opencode server: load a plugin, feed it one JSON line of stdin at a time, and print what the plugin added.
+// A line is `{prompt, sessionID, messageID}`, which runs the prompt hook, or an event `{type, data}`.
+// Usage: node opencode_host.mjs PLUGIN
+import { randomUUID } from "node:crypto"
+import { EventEmitter, on } from "node:events"
 import { createInterface } from "node:readline"
+import { setImmediate } from "node:timers/promises"
 import { pathToFileURL } from "node:url"
 
-const sessions = { child: { parentID: "parent" } }
-const history = []
-let prompts = 0
-// `answer` in an input line is the info of an assistant message to store first, as opencode does before it goes idle.
-const store = (answer) =>
-  history.push({
-    info: { role: "assistant", parentID: `msg_${prompts}`, time: { completed: 1 }, ...answer },
-    parts: [{ type: "tool" }, { type: "text", text: "all is well" }],
-  })
-const client = {
-  postSessionIdPermissionsPermissionId: async ({ path, body }) => {
-    const properties = { sessionID: path.id, requestID: path.permissionID, reply: body.response }
-    for (const hooks of plugins) hooks.event({ event: { type: "permission.replied", properties } })
+const bus = new EventEmitter()
+const hooks = {}
+let added = []
+const opencode = {
+  event: {
+    async *subscribe({ signal }) {
+      for await (const [event] of on(bus, "event", { signal })) yield event
+    },
+  },
+  permission: {
+    reply: async ({ sessionID, requestID, decision }) =>
+      bus.emit("event", { type: "permission.replied", data: { sessionID, requestID, reply: decision } }),
   },
   session: {
-    get: async ({ path }) => ({ data: { id: path.id, ...sessions[path.id] } }),
-    messages: async () => ({ data: history }),
+    get: async ({ sessionID }) => ({ id: sessionID, parentID: sessionID === "child" ? "parent" : undefined }),
+    hook: async (name, hook) => (hooks[name] = hook),
+    prompt: async ({ sessionID, text }) => {
+      const inboxID = `msg_${randomUUID()}`
+      await hooks.prompt({ sessionID, messageID: inboxID, prompt: { text }, delivery: "steer" })
+      bus.emit("event", { type: "session.inbox.delivered", data: { sessionID, inboxID } })
+    },
+    synthetic: async ({ text }) => added.push(text),
   },
+  tool: { transform: async () => {} },
 }
 
-const load = async () => {
-  const found = await import(pathToFileURL(process.argv[2]).href)
-  const input = { client, serverUrl: new URL(process.argv[3]), directory: process.cwd() }
-  const factories = [...new Set(Object.values(found))]
-  return Promise.all(factories.map((plugin) => plugin(input)))
-}
+const { default: plugin } = await import(pathToFileURL(process.argv[2]).href)
+const unload = await plugin.setup(opencode)
+await unload() // opencode loads a plugin again when its settings change
+await plugin.setup(opencode)
 
-// opencode's terminal UI initialises plugins twice.
-const plugins = [...(await load()), ...(await load())]
 console.log(JSON.stringify({ ready: true }))
 for await (const line of createInterface({ input: process.stdin })) {
-  const { prompt, session, answer, ...event } = JSON.parse(line)
-  if (answer) store(answer)
-  if (prompt !== undefined) prompts += 1
-  const output = { message: { id: `msg_${prompts}`, role: "user" }, parts: [{ id: "prt_1", type: "text", text: prompt ?? "" }] }
-  for (const hooks of plugins) {
-    if (prompt === undefined) await hooks.event?.({ event })
-    else await hooks["chat.message"]?.({ sessionID: session }, output)
-  }
-  if (prompt !== undefined) history.push({ info: output.message, parts: output.parts })
-  console.log(JSON.stringify({ parts: prompt === undefined ? [] : output.parts.sort((a, b) => (a.id < b.id ? -1 : 1)) }))
+  const { prompt, ...rest } = JSON.parse(line)
+  added = []
+  if (prompt === undefined) bus.emit("event", rest)
+  else await hooks.prompt({ ...rest, prompt: { text: prompt }, delivery: "steer" })
+  await setImmediate()
+  await globalThis[Symbol.for("fleettrio.sessions")].queue
+  console.log(JSON.stringify({ added }))
 }

@@ -85,7 +85,7 @@ class SessionAgent:
         self._turn_s = 0.3 if situation is not Situation.IDLE else 30.0
 
     def open(self) -> HttpTransport:
-        return HttpTransport(self.server.url, "ses_1", turn_s=self._turn_s)
+        return HttpTransport(f"{self.server.url}/session/ses_1", turn_s=self._turn_s)
 
     def turns(self) -> list[str]:
         return list(self.server.turns)
@@ -98,7 +98,7 @@ class SessionAgent:
             case Situation.WORKING:
                 self.server.hold, self.server.busy = True, {"ses_1": False}
             case Situation.DIALOG:
-                self.server.asking = ["per_1"]
+                self.server.asking = ["ses_1"]
             case Situation.DEAD:
                 self.server.close()
             case Situation.REPLACED:

@@ -4,12 +4,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from fleettrio.testing.bench import TERMINAL, Situation
 from fleettrio.testing.herdr_bench import HerdrBench
 from fleettrio.testing.herdr_server import HerdrServer
 from fleettrio.testing.terminals import TmuxBench
 from fleettrio.testing.transport_contract import Case, cases
-from fleettrio.transports.fallback import FallbackTransport
 from tests.integration.transports.benches import HttpBench, ProcessBench, StreamBench
 
 if TYPE_CHECKING:
@@ -57,18 +55,3 @@ async def test_http(case: Case) -> None:
 async def test_herdr(case: Case) -> None:
     with HerdrServer() as server:
         await case.run(HerdrBench(server))
-
-
-async def test_fallback_chain_honours_the_contract(room: TmuxRoom) -> None:
-    (case,) = [case for case in cases(TmuxBench) if case.name == "a_message_is_one_turn"]
-    await case.run(TmuxBench(room, wrap=lambda transport: FallbackTransport([transport])))
-
-
-def test_terminal_transports_are_tested_in_every_situation() -> None:
-    assert TmuxBench.starts | TmuxBench.becomes == TERMINAL
-    assert TERMINAL - (HerdrBench.starts | HerdrBench.becomes) == {Situation.HIDDEN}, "herdr does not report copy mode"
-    assert len(cases(TmuxBench)) >= 20
-
-
-def test_every_case_documents_its_guarantee() -> None:
-    assert [case.name for case in cases(TmuxBench) if not case.promise] == []

@@ -36,8 +36,8 @@ async def expect_not_ready(transport: HttpTransport, when: str = "idle") -> NotR
     return readiness
 
 
-async def test_delivery_is_submitted_once_the_session_is_busy(server: OpencodeServer) -> None:
-    transport = HttpTransport(server.url, "ses_1")
+async def test_delivery_is_submitted_once_the_history_has_it(server: OpencodeServer) -> None:
+    transport = HttpTransport(f"{server.url}/session/ses_1")
     result = await transport.deliver(await reserve(transport), framed())
     assert (result.outcome, result.saw_work) == (DeliveryOutcome.SUBMITTED, True)
     assert server.turns == [framed().framed]
@@ -47,11 +47,11 @@ async def test_delivery_is_submitted_once_the_session_is_busy(server: OpencodeSe
 async def test_prompt_hook_confirms_a_delivery(server: OpencodeServer) -> None:
     server.deaf = True
     confirmations, text = PromptConfirmations(), framed()
-    transport = HttpTransport(server.url, "ses_1", echoes=confirmations)
+    transport = HttpTransport(f"{server.url}/session/ses_1", echoes=confirmations)
     reserved = await reserve(transport)
 
     async def hook() -> None:
-        await until("the prompt has arrived", lambda: "POST /session/ses_1/prompt_async" in server.requests)
+        await until("the prompt has arrived", lambda: "POST /api/session/ses_1/prompt" in server.requests)
         await until("the mark is expected", lambda: confirmations.confirm(text.framed))
 
     async with trio.open_nursery() as nursery:
@@ -63,7 +63,7 @@ async def test_prompt_hook_confirms_a_delivery(server: OpencodeServer) -> None:
 
 async def test_mid_turn_delivery_is_unconfirmed_and_sent_once(server: OpencodeServer) -> None:
     server.hold, server.busy = True, {"ses_1": False}
-    transport = HttpTransport(server.url, "ses_1", turn_s=0.2)
+    transport = HttpTransport(f"{server.url}/session/ses_1", turn_s=0.2)
     assert (await expect_not_ready(transport)).state is AgentState.WORKING
     result = await transport.deliver(await reserve(transport, "now"), framed())
     assert result.outcome is DeliveryOutcome.UNCONFIRMED
@@ -72,9 +72,9 @@ async def test_mid_turn_delivery_is_unconfirmed_and_sent_once(server: OpencodeSe
     await transport.close()
 
 
-async def test_permission_request_of_any_session_blocks_delivery(server: OpencodeServer) -> None:
-    server.asking = ["ses_of_a_subagent"]
-    transport = HttpTransport(server.url, "ses_1")
+async def test_permission_request_blocks_delivery(server: OpencodeServer) -> None:
+    server.asking = ["ses_1"]
+    transport = HttpTransport(f"{server.url}/session/ses_1")
     for when in ("idle", "now"):
         assert (await expect_not_ready(transport, when)).state is AgentState.BLOCKED
     await transport.close()
@@ -83,23 +83,28 @@ async def test_permission_request_of_any_session_blocks_delivery(server: Opencod
 @pytest.mark.parametrize(("password", "is_accepted"), [("right", True), ("wrong", False), ("", False)])
 async def test_protected_server_requires_the_right_password(password: str, is_accepted: bool) -> None:
     with OpencodeServer("ses_1", password="right") as server:
-        transport = HttpTransport(server.url, "ses_1", env={http.PASSWORD: password})
+        transport = HttpTransport(f"{server.url}/session/ses_1", env={http.PASSWORDS[0]: password})
         readiness = await transport.reserve("idle")
         assert isinstance(readiness, Reserved) is is_accepted
         if isinstance(readiness, NotReady):
-            assert http.PASSWORD in readiness.why
-            assert readiness.gone, "the next transport should be tried"
+            assert http.PASSWORDS[0] in readiness.why
+            assert readiness.gone
         await transport.close()
 
 
 @pytest.mark.parametrize(
     ("path", "status", "body", "why"),
     [
-        ("/session/status", 200, b"not json", "JSON"),
-        ("/session/status", 200, b"[]", "opencode"),
-        ("/session/status", 500, b"", " 500 "),
-        ("/permission", 302, b"", " 302 "),
-        ("/permission", 200, b'"' + b"x" * (http.MAX_RESPONSE_BYTES + 1) + b'"', str(http.MAX_RESPONSE_BYTES)),
+        ("/api/session/active", 200, b"not json", "JSON"),
+        ("/api/session/active", 200, b"[]", "opencode"),
+        ("/api/session/active", 500, b"", " 500 "),
+        ("/api/session/ses_1/permission", 302, b"", " 302 "),
+        (
+            "/api/session/ses_1/permission",
+            200,
+            b'"' + b"x" * (http.MAX_RESPONSE_BYTES + 1) + b'"',
+            str(http.MAX_RESPONSE_BYTES),
+        ),
     ],
     ids=["invalid json", "wrong type", "server error", "redirect", "too large"],
 )
@@ -107,7 +112,7 @@ async def test_faulty_response_is_not_ready_but_not_gone(
     server: OpencodeServer, path: str, status: int, body: bytes, why: str
 ) -> None:
     server.odd[path] = (status, body)
-    transport = HttpTransport(server.url, "ses_1")
+    transport = HttpTransport(f"{server.url}/session/ses_1")
     readiness = await expect_not_ready(transport)
     assert (readiness.state, readiness.gone) == (AgentState.UNKNOWN, False)
     assert why in readiness.why
@@ -120,8 +125,8 @@ async def test_faulty_response_is_not_ready_but_not_gone(
 async def test_client_error_writes_nothing_and_server_error_is_unconfirmed(
     server: OpencodeServer, status: int, outcome: DeliveryOutcome
 ) -> None:
-    server.odd["/session/ses_1/prompt_async"] = (status, b"{}")
-    transport = HttpTransport(server.url, "ses_1")
+    server.odd["/api/session/ses_1/prompt"] = (status, b"{}")
+    transport = HttpTransport(f"{server.url}/session/ses_1")
     result = await transport.deliver(await reserve(transport), framed())
     assert result.outcome is outcome
     assert str(status) in result.detail
@@ -129,7 +134,7 @@ async def test_client_error_writes_nothing_and_server_error_is_unconfirmed(
 
 
 async def test_missing_session_is_gone(server: OpencodeServer) -> None:
-    transport = HttpTransport(server.url, "ses_2")
+    transport = HttpTransport(f"{server.url}/session/ses_2")
     assert (await expect_not_ready(transport)).gone
     assert await transport.state() is AgentState.GONE
     await transport.close()
@@ -155,17 +160,17 @@ def test_only_local_session_urls_are_accepted(api: str) -> None:
         HttpTransport(api)
 
 
-def test_session_id_is_given_separately_or_in_the_url() -> None:
+def test_session_id_is_given_in_the_url() -> None:
     assert parse_api("http://127.0.0.1:4096/session/ses_1") == ("127.0.0.1", 4096, "ses_1")
-    assert parse_api("http://localhost:4096/", "ses_1") == ("localhost", 4096, "ses_1")
-    assert parse_api("http://[::1]:4096", "ses_1") == ("::1", 4096, "ses_1")
+    assert parse_api("http://localhost/session/ses_1") == ("localhost", 80, "ses_1")
+    assert parse_api("http://[::1]:4096/session/ses_1") == ("::1", 4096, "ses_1")
 
 
 async def test_server_timeout_is_not_ready(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "CALL_LIMIT_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
-        readiness = await expect_not_ready(HttpTransport(f"http://127.0.0.1:{port}", "ses_1"))
+        readiness = await expect_not_ready(HttpTransport(f"http://127.0.0.1:{port}/session/ses_1"))
     assert (readiness.state, readiness.gone) == (AgentState.UNKNOWN, False)
     assert "0.1 s" in readiness.why
 
@@ -187,6 +192,6 @@ async def test_invalid_http_response_is_not_ready(response: bytes) -> None:
                     peer.sendall(response)
 
         threading.Thread(target=answer_all, daemon=True).start()
-        readiness = await expect_not_ready(HttpTransport(f"http://127.0.0.1:{listener.getsockname()[1]}", "ses_1"))
+        readiness = await expect_not_ready(HttpTransport(f"http://127.0.0.1:{listener.getsockname()[1]}/session/ses_1"))
         listener.shutdown(socket.SHUT_RDWR)
     assert (readiness.state, readiness.gone) == (AgentState.UNKNOWN, False)

@@ -13,8 +13,6 @@ from fleettrio.testing.opencode_server import OpencodeServer
 from fleettrio.testing.transport_case import framed
 from fleettrio.transports import keys
 from fleettrio.transports.base import AgentState, DeliveryOutcome
-from fleettrio.transports.factory import pull_transport
-from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.http import OUTPUT_MESSAGES, HttpTransport
@@ -177,21 +175,17 @@ async def test_herdr_agent_is_read_in_any_state_without_scrolling_it(herdr, mode
     assert (await transport.output(200), agent.raw) == (agent.screen().rstrip(), b"")
 
 
-async def test_failed_read_is_reported_unless_another_transport_has_output(opencode, herdr):
+async def test_failed_read_is_reported(herdr):
     terminal = HerdrTransport(herdr.target(herdr.add()), load_harness("claude"))
-    server = HttpTransport(opencode.url, "mine")
-    chain, herdr.garbage = FallbackTransport([server, terminal]), b"?\n"
-    for transport in (terminal, chain):
-        with pytest.raises(UnreadableOutput):
-            await transport.output(40)
-    executor = SimpleNamespace(workers={"gid": SimpleNamespace(transport=chain)})
+    herdr.garbage = b"?\n"
+    with pytest.raises(UnreadableOutput):
+        await terminal.output(40)
+    executor = SimpleNamespace(workers={"gid": SimpleNamespace(transport=terminal)})
     assert "herdr" in await peek._output("gid", 40, executor)
-    text = await deliver(server, "task")
-    assert await chain.output(40) == text
 
 
 async def test_http_interrupt_touches_only_its_own_session(opencode):
-    transport, other = HttpTransport(opencode.url, "mine"), HttpTransport(opencode.url, "other")
+    transport, other = HttpTransport(f"{opencode.url}/session/mine"), HttpTransport(f"{opencode.url}/session/other")
     assert await refusal(transport) == "turn-over"
     text = await deliver(transport, "task")
     assert await transport.output(40) == text
@@ -204,27 +198,9 @@ async def test_http_interrupt_touches_only_its_own_session(opencode):
 
 @pytest.mark.parametrize("response", [(500, b""), (200, b"[1]"), (200, b"<html>")])
 async def test_faulty_server_fails_both_reads_and_interrupts(opencode, response):
-    reads = (f"/session/mine/message?limit={limit}" for limit in OUTPUT_MESSAGES)
-    opencode.odd = dict.fromkeys(("/session/status", *reads), response)
-    transport = HttpTransport(opencode.url, "mine")
+    reads = (f"/api/session/mine/message?order=desc&limit={limit}" for limit in OUTPUT_MESSAGES)
+    opencode.odd = dict.fromkeys(("/api/session/active", *reads), response)
+    transport = HttpTransport(f"{opencode.url}/session/mine")
     assert await refusal(transport) == "not-interrupted"
     with pytest.raises(UnreadableOutput):
         await transport.output(40)
-
-
-async def test_chain_prefers_the_server_for_interrupts_and_the_terminal_for_output(opencode, herdr):
-    agent = herdr.add(mode="working")
-    terminal, server = HerdrTransport(herdr.target(agent), load_harness("claude")), HttpTransport(opencode.url, "mine")
-    await deliver(server, "task")
-    chain = FallbackTransport([server, terminal])
-    assert await chain.output(40) == await terminal.output(40)
-    await chain.interrupt(running)
-    assert (opencode.busy, agent.raw) == ({}, b"")
-    opencode.sessions.clear()
-    await chain.interrupt(running)
-    assert agent.raw == b"\x1b"
-
-
-async def test_chain_without_the_abilities():
-    chain = FallbackTransport([pull_transport()])
-    assert (await refusal(chain), await chain.output(40)) == ("not-interruptible", "")

@@ -22,6 +22,8 @@ class Facts:
     modes: tuple[str, ...] = ("launch",)
     """How it starts in a terminal: `launch` (by `fleettrio CLIENT`) and `setup`. If empty, no scenario runs it."""
     options: str = ""
+    own_server: str = ""
+    """The option that keeps a session which `fleettrio CLIENT` has not started out of the shared server."""
     prompt: str = ""
     """A pattern for the screen once it has started."""
     after_start: Callable = lambda _client, _mode: None

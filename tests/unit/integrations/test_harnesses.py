@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.integrations.edits.toml_edit import toml
-from fleettrio.integrations.harnesses import programs
+from fleettrio.integrations.harnesses import integration_of, programs
 from fleettrio.integrations.harnesses.claude import configuration as claude
 from fleettrio.integrations.harnesses.codex import configuration as codex
 from fleettrio.integrations.harnesses.opencode import configuration as opencode
@@ -157,5 +157,39 @@ def test_values_round_trip_through_toml(value: object) -> None:
 @pytest.mark.usefixtures("installed")
 def test_opencode_gets_the_plugin_and_the_mcp_server() -> None:
     config = json.loads(json.dumps(opencode.config()))
-    assert config["mcp"]["fleet"]["command"] == ["/opt/fleettrio/bin/fleettrio", "mcp"]
-    assert config["plugin"] == [opencode.PLUGIN.as_uri()]
+    assert config["mcp"]["servers"]["fleet"]["command"] == ["/opt/fleettrio/bin/fleettrio", "mcp"]
+    assert config["plugins"] == ["-fleettrio-setup", opencode.PLUGIN.as_uri()]
+
+
+@pytest.mark.parametrize(
+    ("given", "passed"),
+    [
+        ("", "--standalone"),
+        ("-c", "--standalone -c"),
+        ("run hi", "run --standalone hi"),
+        ("--standalone", "--standalone"),
+    ],
+)
+def test_opencode_gets_its_own_server(given, passed):
+    assert integration_of("opencode").launch("opencode", (*given.split(),), {}).arguments == (*passed.split(),)
+
+
+def test_opencode_keeps_the_users_servers_and_has_ours_once():
+    launch, theirs = integration_of("opencode").launch, {"mcp": {"servers": {"docs": {"type": "remote"}}}}
+    outer = launch("opencode", (), {"OPENCODE_CONFIG_CONTENT": json.dumps(theirs)})
+    servers = json.loads(launch("opencode", (), outer.env).env["OPENCODE_CONFIG_CONTENT"])["mcp"]["servers"]
+    assert servers == {"docs": {"type": "remote"}, "fleet": opencode.mcp_entry()}
+
+
+@pytest.mark.parametrize(
+    ("line", "is_shared"),
+    [
+        ("/bin/opencode.exe serve --service", True),
+        ("opencode serve --port 4096", True),
+        ("opencode serve --stdio --port 0", False),
+        ("opencode --standalone", False),
+        ("other serve", False),
+    ],
+)
+def test_only_a_server_that_terminals_share_hides_its_ancestors(line, is_shared):
+    assert integration_of("opencode").is_shared_server(line.split()) is is_shared

@@ -39,7 +39,6 @@ def test_ordinary_start_passes(check, harness):
         ("qwen -m m --safe-mode", "refused"),
         ("claude --bare", "warned"),
         ("claude --safe-mode", "warned"),
-        ("opencode --pure", "warned"),
         ("codex --disable hooks", "warned"),
         ("codex --disable=hooks", "warned"),
         ("codex -c features.hooks=false", "warned"),
@@ -59,7 +58,6 @@ def test_options(check, command, outcome):
         ("qwen", "QWEN_CODE_SAFE_MODE", "refused"),
         ("claude", "CLAUDE_CODE_SIMPLE", "warned"),
         ("claude", "CLAUDE_CODE_SAFE_MODE", "warned"),
-        ("opencode", "OPENCODE_PURE", "warned"),
     ],
 )
 def test_variables(check, harness, name, outcome):

@@ -34,7 +34,7 @@ from fleettrio.integrations.harnesses.resume import Resume
         ("qwen", "--yolo false --openai-base-url=http://box", "--yolo false --openai-base-url=http://box", ""),
         ("qwen", "--openai-base-url http://box/?key=secret", "", "--openai-base-url"),
         ("codex", "--config=model=big --config=token=secret", "--config=model=big", "'--config token'"),
-        ("opencode", "--prompt 'fix it' -m a/b --cors secret", "-m a/b", "--cors"),
+        ("opencode", "--prompt 'fix it' --log-level warn --server secret", "--log-level warn", "--server"),
         ("opencode", "--continue /usr --auto secret", "/usr --auto", "ARGUMENT"),
     ],
 )

@@ -173,7 +173,7 @@ class AgentRegistry:
         entity = self._roster.entities.get(event.gid)
         if entity is None:
             return []
-        seen = msgspec.structs.replace(entity, session=event.session or entity.session, api=event.api or entity.api)
+        seen = msgspec.structs.replace(entity, session=event.session or entity.session)
         if seen == entity:
             return []
         self._roster.put_unannounced(seen)

@@ -274,11 +274,10 @@ class AgentSeen(Event, frozen=True):
 
 
 class SessionSeen(Event, frozen=True):
-    """An agent's harness reported its session id and API URL. Empty fields are unknown."""
+    """An agent's harness reported its session id."""
 
     gid: Gid
-    session: str = ""
-    api: str = ""
+    session: str
 
 
 class TurnEnded(Event, frozen=True):

@@ -524,7 +524,7 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     session: str = ""
     """The session id last reported by the harness; empty if unknown."""
     api: str = ""
-    """URL of the server that its harness runs for this session (opencode)."""
+    """Unused. It remains because it is a column of the store."""
     program: int = 0
     """The pid of the harness, or 0 if the harness is the pane's first process (`pid`)."""
     started: int = 0

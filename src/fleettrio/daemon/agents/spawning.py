@@ -178,7 +178,7 @@ class LaunchRunner:
             await self._until_ready(row, entity, spec.profile)
             now = executor.clock.now().wall
             entity = msgspec.structs.replace(
-                entity, status="idle", since=now, shown=False, wakes=True, session=session, api=""
+                entity, status="idle", since=now, shown=False, wakes=True, session=session
             )
             reported = executor.gateway.roster.entities.get(entity.gid, entity)  # by its hooks, while it started
             entity = msgspec.structs.replace(entity, conversation=reported.conversation, fresh=spec.profile.fresh)

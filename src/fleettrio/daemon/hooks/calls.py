@@ -155,9 +155,9 @@ async def _with_report(call: Call, states: AgentStateTracker) -> Call:
 
 
 def _without_references(event: HookEvent, gid: str) -> HookEvent:
-    """Drop the event's path and URL, and replace its session id by one that can name no file and no other session."""
+    """Drop the event's path, and replace its session id by one that can name no file and no other session."""
     session = event.session and hashlib.blake2b(f"{gid} {event.session}".encode(), digest_size=16).hexdigest()
-    return msgspec.structs.replace(event, session=session, transcript="", api="")
+    return msgspec.structs.replace(event, session=session, transcript="")
 
 
 def _program(env: bytes, harness: str) -> int:

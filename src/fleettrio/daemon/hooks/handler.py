@@ -17,8 +17,8 @@
    are polled between turns.
 10. A turn's end, with its outage, is reported before the agent is idle. `hooks.withdrawals` tells the model of the
     tasks that have failed, if no frame does.
-11. An event from the token socket makes the daemon read no file and call no URL, and is never saved. The end of a turn
-    brings the end of its transcript.
+11. An event from the token socket makes the daemon read no file, and is never saved. The end of a turn brings the end
+    of its transcript.
 12. If the transcript lags, the end of a turn and the agent's later events are deferred, and then count as saved.
 """
 
@@ -581,8 +581,8 @@ class HookMethods:
         if entity.session and event.session not in ("", entity.session):
             await self._executor.handle(ConversationReplaced(entity.gid))
         await report_conversation(entity, event, call.dialect, self._executor)
-        if event.session not in ("", entity.session) or event.api not in ("", entity.api):
-            await self._sessions.record(entity.gid, session=event.session, api=event.api)
+        if event.session not in ("", entity.session):
+            await self._sessions.record(entity.gid, event.session)
         self._watch_sessions()
         if reader is None or call.is_token_only:
             file = agent.status_file = None

@@ -32,6 +32,8 @@ INSTRUCTIONS = (
     "role's first free agent, texts for a batch."
 )
 _IN_RUN = "The user started this session for tasks that arrive in a [fleettrio ...] frame. Carry them out."
+_SESSION_KEYS = ("threadId", "ai.opencode/sessionID")
+"""The keys of `_meta` in which Codex and opencode name the calling session."""
 _ATTACH = "fleettrio attach --name NAME"
 _Context = ServerRequestContext[dict[str, Any], Any]
 
@@ -145,8 +147,8 @@ class _Client:
     def _caller(self, ctx: _Context) -> Caller:
         """Identify the caller by the socket's rules, or by the session id that the harness sends with the call."""
         caller = self._lines.caller()
-        thread = (ctx.meta or {}).get("threadId")
-        session = thread if isinstance(thread, str) else ""
+        named = map((ctx.meta or {}).get, _SESSION_KEYS)
+        session = next((value for value in named if isinstance(value, str)), "")
         entity = self._context.sessions.entity_of(
             caller, self._lines.connection, harness=_harness_of(ctx), session=session, is_tool_call=True
         )

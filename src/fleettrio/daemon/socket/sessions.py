@@ -2,12 +2,12 @@
 
 The first matching rule applies:
 
-1. The agent that is an ancestor of the caller or owns its terminal (`socket.auth.callers`). Codex may run hooks in a
-   server shared between sessions, whose ancestors are ignored.
-2. The agent bound to the session id in the hook input or `_meta.threadId`. A session id is more specific than a token,
-   which every child process inherits. On the token socket, it counts for nothing.
+1. The agent that is an ancestor of the caller or owns its terminal (`socket.auth.callers`). Codex and opencode may run
+   hooks in a server shared between sessions, whose ancestors are ignored.
+2. The agent bound to the session id in the hook input or the tool call's `_meta`. A session id is more specific than
+   a token, which every child process inherits. On the token socket, it counts for nothing.
 3. The owner of the caller's token.
-4. The agent for which the nonce in the prompt was issued. This binds a new thread of the shared Codex server.
+4. The agent for which the nonce in the prompt was issued. This binds a new session of a shared server.
    A saved event may name an open task instead, since nonces do not survive a restart.
 5. Otherwise the session is *dormant*: it receives no messages and no output.
 
@@ -81,9 +81,9 @@ class Sessions:
         unknown = (e for e in self._roster.entities.values() if not e.session and e.transport not in COMMAND_TRANSPORTS)
         return next((entity for entity in unknown if shorts.intersection(map(short_id, unreported(entity.gid)))), None)
 
-    async def record(self, gid: Gid, *, session: str = "", api: str = "") -> None:
-        """Record an agent's current session id and its harness's API URL. Pass an empty string if unknown."""
-        await self._executor.handle(SessionSeen(gid, session, api))
+    async def record(self, gid: Gid, session: str) -> None:
+        """Record an agent's current session id."""
+        await self._executor.handle(SessionSeen(gid, session))
 
 
 def _launcher(harness: str, connection: Connection) -> int:

@@ -99,7 +99,7 @@ class TurnReports:
             replaced = (
                 [ConversationReplaced(self._gid)] if known.session and known.session == source.lost_session else []
             )
-            await self._executor.handle(SessionSeen(self._gid, source.session, ""), *replaced)
+            await self._executor.handle(SessionSeen(self._gid, source.session), *replaced)
         if source.outage and not known.unavailable:
             await self._executor.handle(outage_seen(self._gid, source.outage))
 

@@ -94,7 +94,9 @@ class JsonEdit(msgspec.Struct, frozen=True):
     def _is_ours(self, path: tuple[str, ...], value: Any) -> bool:
         if len(path) > 2 and path[0] == "hooks" and not path[2]:
             return _is_our_hook(value)
-        return any(part.path == path for part in self.parts) and is_our_server(value)
+        # Within its section, the server can be at another depth: opencode reads both `mcp` and `mcp.servers`.
+        is_in_section = any((part.path[0], part.path[-1]) == (path[0], path[-1]) for part in self.parts)
+        return is_in_section and is_our_server(value)
 
 
 class TomlEdit(msgspec.Struct, frozen=True):

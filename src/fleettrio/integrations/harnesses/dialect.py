@@ -71,8 +71,6 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     transcript: str = ""
     stamp: int = 0
     """The event's Unix time in milliseconds, if the input must be completed from the transcript."""
-    api: str = ""
-    """URL of the harness's own server."""
     is_new: bool = False
     """Whether the session that is starting has no history."""
     is_clear: bool = False
@@ -128,6 +126,11 @@ class Fields:
         """Return a string field, or None. Lone surrogates become question marks, so the text is valid UTF-8."""
         value = self._values.get(name)
         return value.encode("utf-8", "replace").decode() if isinstance(value, str) else None
+
+    def texts(self, name: str) -> tuple[str, ...]:
+        """Return the strings in an array field."""
+        value = self._values.get(name)
+        return tuple(one for one in value if isinstance(one, str)) if isinstance(value, list) else ()
 
     def number(self, name: str) -> int:
         """Return an integer field, or 0."""

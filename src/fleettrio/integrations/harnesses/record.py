@@ -34,6 +34,8 @@ class Integration(msgspec.Struct, frozen=True, kw_only=True):
     """Plan a session from the executable and the user's arguments and environment. May raise `ConfigError`."""
     permit: Callable[[Launch, Unattended], Launch] | None
     """Add the permissions of an unattended session to a plan without user arguments. None if it never asks."""
+    model_option: str | None
+    """The option that selects the model of an unattended session. None if `permit` selects it."""
     needs: Needs | None
     """What it needs from the boundary of a run. None if it is not confined."""
     resume: Resume

@@ -139,11 +139,12 @@ def test_opencode_setup_adds_server_and_plugin_and_keeps_comments(user: User) ->
     user.ok("setup", "opencode", "--yes")
     text = (user.folder / ".config/opencode/opencode.jsonc").read_text("utf-8")
     value = read_json(text).value
-    assert list(value["mcp"]) == ["docs", "fleet"]
-    assert value["mcp"]["fleet"]["type"] == "local"
+    assert list(value["mcp"]) == ["docs", "servers"]
+    assert value["mcp"]["servers"]["fleet"]["type"] == "local"
     plugin = (user.folder / ".config/opencode/plugins/fleettrio.js").read_text("utf-8")
     assert "chat.message" in plugin
     assert 'JSON.parse(process.env.FLEETTRIO_HOOK || "[' in plugin, "the plugin embeds the hook's path"
+    assert 'const ID = "fleettrio-setup"' in plugin, "`fleettrio opencode` disables this copy by its id"
     for comment in ("// Mine. Keep the order!", "// the cheap one", '/* "theme": "system", */', '// "old"'):
         assert comment in text
 

@@ -62,7 +62,7 @@ class Machine:
         if harness == "opencode":
             embedded = re.search(r'FLEETTRIO_HOOK \|\| (".*")\)', (folder / "plugins/fleettrio.js").read_text())[1]
             hook = [*loads(loads(embedded)), harness]
-            server = loads((folder / "opencode.json").read_text())["mcp"]["fleet"]["command"]
+            server = loads((folder / "opencode.json").read_text())["mcp"]["servers"]["fleet"]["command"]
         else:
             if harness == "claude":
                 hooks, entry = "settings.json", loads((folder / ".claude.json").read_text())["mcpServers"]["fleet"]

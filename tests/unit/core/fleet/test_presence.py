@@ -392,10 +392,9 @@ def test_session_address_resolves_only_locally_and_follows_session_changes() -> 
     roster = alpha.gateway.roster
     lead = alpha.gid("lead")
     assert isinstance(roster.resolve("session:s-1"), UnknownRecipient)
-    actions = alpha.run(ev.SessionSeen(lead, "s-1", "http://127.0.0.1:4096"))
+    actions = alpha.run(ev.SessionSeen(lead, "s-1"))
     assert summarise(actions) == ["agent lead idle", "watch lead"], "another transport may be available now"
     assert alpha.run(ev.SessionSeen(lead, "s-1")) == []
-    assert roster.entities[lead].api == "http://127.0.0.1:4096"
     for address in ("session:s-1", "session:s-1@alpha"):
         assert roster.resolve(address).gid == lead  # type: ignore[union-attr]
     assert isinstance(roster.resolve("session:s-1@beta"), UnknownRecipient)

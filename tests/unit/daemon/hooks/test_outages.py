@@ -1,4 +1,4 @@
-"""Providers' errors, as Claude Code 2.1.358, Codex 0.177.3, opencode 1.19.5, Qwen Code, Copilot and pi report them."""
+"""Providers' errors, as Claude Code 2.1.358, Codex 0.177.3, opencode 2.2.5, Qwen Code, Copilot and pi report them."""
 
 import json
 import os
@@ -187,6 +187,11 @@ async def test_session_that_keeps_a_failed_task_starts_with_its_withdrawal(agent
     note = await agent.failed_task()
     output = str(await agent.fire("SessionStart", "", source=source, session_id="s2"))
     assert (note in output, bool(agent.entity.withdrawn), "not answered" in output) == (is_told, is_told, False)
+
+
+def test_opencode_gives_the_providers_reset_time():
+    event = integration_of("opencode").dialect.read(json.dumps(recorded := RECORDED["opencode"]["limit"]).encode())
+    assert event.outage.until == 1000 * json.loads(recorded["error"]["response"]["body"])["error"]["resets_at"]
 
 
 async def test_opencode_keeps_its_task_while_it_waits_to_retry(tmp_path):

@@ -50,9 +50,3 @@ async def test_transcript_is_opened_only_for_the_main_socket(tmp_path, monkeypat
 
     assert entity.session
     assert (str(path) in opened, entity.session == "s-1") == (not is_token_only, not is_token_only)
-
-
-@pytest.mark.parametrize(("is_token_only", "kept"), [(False, "http://127.0.0.1:1"), (True, "")])
-async def test_url_is_kept_only_for_the_main_socket(tmp_path, is_token_only, kept):
-    event = {"event": "idle", "session": "s-1", "api": "http://127.0.0.1:1"}
-    assert (await report(tmp_path, "opencode", event, is_token_only=is_token_only)).api == kept

@@ -91,9 +91,9 @@ async def test_session_id_survives_a_restart(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         hooks = Hooks(shell)
         agent = await hooks.agent("a", session="s-1")
-        await hooks.sessions.record(agent.gid, session="s-2", api="http://127.0.0.1:4096")
+        await hooks.sessions.record(agent.gid, "s-2")
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         found = shell.gateway.roster.of_session("s-2")
         assert found is not None
-        assert (found.name, found.api) == ("a", "http://127.0.0.1:4096")
+        assert found.name == "a"
         assert shell.gateway.roster.of_session("s-1") is None

@@ -247,7 +247,8 @@ class Launcher:
             if spec.permit:
                 session = Unattended(spec.permit, checkout_of(cwd, self._paths) or cwd, cwd, env)
                 launch = integration.permit(launch, session) if integration.permit else launch
-                model = ["--model", spec.permit.model] if spec.permit.model else []
+                option = integration.model_option
+                model = [option, spec.permit.model] if option and spec.permit.model else []
                 command = confined(profile.harness, (program, *launch.arguments, *model), session)
         except ConfigError as error:
             if integration.plan and not spec.permit:  # its own options conflict with ours, so it relies on `setup`

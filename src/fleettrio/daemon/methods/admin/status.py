@@ -40,7 +40,6 @@ from fleettrio.daemon.views.times import clock
 from fleettrio.deploy.broker.settings import files_of
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.ids import HostId, Now, WallMs
-from fleettrio.transports.factory import transport_names
 from fleettrio.wire.kinds import Kind
 
 PING_S = 5.0
@@ -144,9 +143,7 @@ class FleetView:
         inbox = gateway.inbox_state.get(entity.gid, "opening")
         if not gateway.link.is_open:
             inbox = "local" if gateway.link.state is LinkState.STANDALONE else "opening"
-        transports = (
-            ("hook", *transport_names(entity)) if agent_states.has_hooks(entity.gid) else transport_names(entity)
-        )
+        transports = ("hook", entity.transport) if agent_states.has_hooks(entity.gid) else (entity.transport,)
         acp = acp_transport(entity.gid, self._executor)
         return schema.AgentView(
             gid=entity.gid,

@@ -8,8 +8,8 @@ A process of another user is always refused. Otherwise the first matching rule a
    - An away agent keeps its terminal while its pane exists. Callers there are refused and may only reattach it.
    - A terminal belongs to an agent only within the session of its pane's process, because the system reuses the
      terminals of closed panes.
-   - Codex may run all sessions in one background server. Its ancestors and token come from whichever session started
-     it, so they are ignored. Its children are identified by the session that it started them for.
+   - Codex and opencode may run all sessions in one background server. Its ancestors and token come from whichever
+     session started it, so they are ignored. Its children are identified by the session that it started them for.
 
 2. A token identifies the entity or operator that it was issued to. An unknown token is refused, never ignored: an agent
    whose token was revoked must not become the operator through its terminal.
@@ -152,8 +152,9 @@ class Caller(msgspec.Struct, frozen=True):
 
 _ASK_FOR_TOKEN = "ask the operator for a FLEETTRIO_TOKEN, which `fleettrio token create --name NAME` prints"  # noqa: S105
 _UNKNOWN_THREAD = Caller(
-    problem="this Codex session runs in a shared background server and is not linked to an agent",
-    hint="restart it with `fleettrio codex --name NAME`, or attach its pane and run `codex --no-daemon`",
+    problem="this session runs in a shared background server and is not linked to an agent",
+    hint="restart it with `fleettrio codex` or `fleettrio opencode`, or attach its pane and run `codex --no-daemon` or"
+    " `opencode --standalone`",
     rule="mark",
 )
 _UNKNOWN_SANDBOX = Caller(

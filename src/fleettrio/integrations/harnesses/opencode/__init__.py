@@ -5,13 +5,21 @@ from fleettrio.integrations.harnesses.opencode.dialect import OpenCode
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.record import Integration
 
+
+def _is_server(argv: list[str]) -> bool:
+    """Return whether this is a server that terminals share. The private server of one terminal has `--stdio`."""
+    is_opencode = any("opencode" in arg.rpartition("/")[2] for arg in argv[:1])
+    return is_opencode and argv[1:2] == ["serve"] and "--stdio" not in argv
+
+
 INTEGRATION = Integration(
-    install="npm install -g opencode-ai",
+    install="npm install -g @opencode/cli",
     example="--continue",
     utilities=launch.UTILITIES,
     requirements=launch.REQUIREMENTS,
     launch=launch.launch,
     permit=launch.permit,
+    model_option=None,
     needs=needs.NEEDS,
     resume=launch.RESUME,
     plan=setup.plan,
@@ -20,16 +28,15 @@ INTEGRATION = Integration(
     session_file=None,
     prefers_typing=True,  # opencode does not report which session is on the screen
     limits_wakes=False,
-    has_http_api=True,
     fallback_transport=None,
-    transport_variables=("OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD"),
+    transport_variables=(),
     tool_prefix=f"{MCP_NAME}_",
     result_budget=40_000,  # the limit is 50 KiB or 2,000 lines
     line_size=21,
-    marks=("OPENCODE_PID",),
-    hook_variables=("OPENCODE_PID",),
+    marks=("OPENCODE_SESSION_ID", "OPENCODE_PID"),  # the commands of version 1 are not the operator either
+    hook_variables=(),
     pid_variable=None,
-    session_variable=None,
+    session_variable="OPENCODE_SESSION_ID",
     session_of_process=None,
-    is_shared_server=None,
+    is_shared_server=_is_server,
 )

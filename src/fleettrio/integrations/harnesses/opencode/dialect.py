@@ -1,22 +1,24 @@
-"""The input and output formats of the opencode plugin (`plugin.js`)."""
-
-import re
+"""The input and output formats of the opencode plugin (`plugin/index.js`)."""
 
 import msgspec
 
-from fleettrio._util.answers import OUTPUT_LIMIT
-from fleettrio.core.model.outage import OVERLOADED, USAGE_LIMIT, Outage
-from fleettrio.ids import WallMs
+from fleettrio.core.model.work_kinds import COMMAND, SUBAGENT
 from fleettrio.integrations.harnesses.dialect import Dialect, EventType, Fields, HookEvent
 from fleettrio.integrations.harnesses.dialogs import describe
+from fleettrio.integrations.harnesses.opencode.errors import outage_in_error, problem_of_finish
 from fleettrio.integrations.harnesses.opencode.questions import question_of
-from fleettrio.integrations.harnesses.outages import classify
+from fleettrio.integrations.harnesses.reports import Prompt
+from fleettrio.integrations.harnesses.work import WorkReport
 
+_FIRST_PROMPT = "chat.message"
+"""A prompt for an idle session. opencode waits for the report of no other event."""
 _EVENT_TYPES = {
     "plugin.started": EventType.OTHER,
     "session.created": EventType.SESSION_STARTED,
     "session.compacted": EventType.COMPACTED,
-    "chat.message": EventType.PROMPT,
+    _FIRST_PROMPT: EventType.PROMPT,
+    "queued.message": EventType.PROMPT,
+    "notification": EventType.PROMPT,
     "tool.execute.after": EventType.TOOL_USE,
     "activity": EventType.TOOL_USE,
     "permission.asked": EventType.NEEDS_INPUT,
@@ -29,9 +31,6 @@ _EVENT_TYPES = {
     "session.retry": EventType.RETRYING,
     "session.deleted": EventType.SESSION_ENDED,
 }
-_LIMIT = r"(?i)\blimit|too many requests|quota|usage exceeded"
-_NO_SERVER = "http://localhost:4096/"
-"""The address that opencode gives plugins when it runs no server. Another process may be listening there."""
 
 
 class _Output(msgspec.Struct, frozen=True):
@@ -48,18 +47,19 @@ class OpenCode(Dialect):
     def event_of(self, fields: Fields) -> HookEvent:
         event, reply, details = fields.text("event"), fields.text("reply"), fields.mapping("details")
         error = Fields(fields.mapping("error") or {})
-        problem = error.text("message") or error.text("name")
+        kind = _EVENT_TYPES.get(event, EventType.OTHER)
+        failure = error.text("message") or error.text("type")
         return HookEvent(
-            kind=_EVENT_TYPES.get(event, EventType.OTHER),
+            kind=kind,
             name=event,
             session=fields.text("session"),
             turn=fields.text("message"),
             prompt=fields.text("prompt"),
-            prompts=fields.prompts(),
+            prompts=_prompts(fields),
+            work=_work(fields),
             final_output=fields.text_or_none("words"),
-            problem=OUTPUT_LIMIT if fields.text("finish") == "length" else problem,
-            outage=outage_in_error(error) if problem else None,
-            api="" if fields.text("api") == _NO_SERVER else fields.text("api"),
+            problem=problem_of_finish(fields.text("finish")) if kind is EventType.TURN_ENDED else failure,
+            outage=outage_in_error(error) if failure else None,
             is_new=event == "session.created",
             is_subagent=bool(fields.text("parent")),
             call=fields.text("id"),
@@ -73,7 +73,7 @@ class OpenCode(Dialect):
         return True  # or the runner could deny it before `--auto` has approved it
 
     def accepts_context(self, event: HookEvent) -> bool:
-        return event.kind is EventType.PROMPT
+        return event.name == _FIRST_PROMPT
 
     def context(self, event: HookEvent, text: str) -> bytes:
         return msgspec.json.encode(_Output(text))
@@ -85,11 +85,19 @@ class OpenCode(Dialect):
         return msgspec.json.encode({"response": "once" if allow else "reject"})
 
 
-def outage_in_error(error: Fields) -> Outage | None:
-    """Classify an error. Of one that it is going to retry, opencode reports only the text and the time."""
-    text, next_ms = error.text("message"), error.number("next")
-    outage = classify(text, code=error.text("name"), status=error.number("status"))
-    if not 0 < next_ms < 2**53:
-        return outage
-    reason = outage.reason if outage else USAGE_LIMIT if re.search(_LIMIT, text) else OVERLOADED
-    return Outage(reason, text, WallMs(next_ms))
+def _prompts(fields: Fields) -> tuple[Prompt, ...]:
+    """Return the inputs of a turn that has ended. A notification has no text."""
+    inputs = fields.objects("prompts") or ()
+    return tuple(Prompt(one.text_or_none("text"), index == 0, one.texts("ended")) for index, one in enumerate(inputs))
+
+
+def _work(fields: Fields) -> WorkReport | None:
+    """Return the background work that a notification or the end of a turn reports."""
+    if (values := fields.mapping("work")) is None:
+        return None
+    work = Fields(values)
+    if (listed := work.mapping("running")) is None:
+        return WorkReport(ended=work.texts("ended"))
+    running = {name: SUBAGENT if kind == "subagent" else COMMAND for name, kind in listed.items()}
+    started = {name: running[name] for name in work.texts("started") if name in running}
+    return WorkReport(started=started, ended=work.texts("ended"), running=running)

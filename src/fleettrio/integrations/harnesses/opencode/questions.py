@@ -1,4 +1,4 @@
-"""opencode's `question` tool, whose answers the plugin passes to opencode's server."""
+"""opencode's `question` tool, whose answers the plugin makes the tool's result."""
 
 import msgspec
 

@@ -17,9 +17,9 @@ def plan(env: Mapping[str, str], style: Style) -> Plan:
     return Plan(
         folder,
         (
-            JsonEdit(settings, (Entry(("mcp", MCP_NAME), configuration.mcp_entry(style)),)),
+            JsonEdit(settings, (Entry(("mcp", "servers", MCP_NAME), configuration.mcp_entry(style)),)),
             FileEdit(folder / "plugins" / "fleettrio.js", configuration.plugin_text(style).encode(), b"fleettrio"),
         ),
-        "opencode loads the plugin the next time it starts. If the npm registry is unreachable, that start may take a"
-        " minute, because opencode tries once to download the plugin interface.",
+        "Start an attached session with `opencode --standalone`. In opencode's shared server, a session is an agent"
+        " only from its first message on.",
     )

@@ -38,7 +38,7 @@ def again(tmp_path):
         ("codex", "OPENAI_BASE_URL", PRIVATE),
         ("copilot", "COPILOT_PROVIDER_WIRE_API", "responses"),
         ("copilot", "COPILOT_ALLOW_ALL", "true"),
-        ("opencode", "OPENCODE_PERMISSION", '{"bash": "ask"}'),
+        ("opencode", "OPENCODE_CONFIG_DIR", "/home/me/opencode"),
         ("pi", "AZURE_OPENAI_RESOURCE_NAME", "team"),
         ("qwen", "QWEN_SANDBOX", "docker"),
         ("script", "MY_LLM", PRIVATE),
