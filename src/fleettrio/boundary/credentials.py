@@ -34,9 +34,21 @@ _CLOUDS = {
 
 def known_credentials(env: Mapping[str, str]) -> tuple[str, ...]:
     """Return those that exist, with the targets of the symlinks in such a folder."""
-    found = real(moved_and_usual(_KNOWN, env))
+    moved_database = (f"{file}{suffix}" for file in located("$OPENCODE_DB", env) for suffix in ("", "-wal"))
+    found = real((*moved_and_usual(_KNOWN, env), *moved_database, *opencode_service_files(env)))
     entries = (entry for folder in found for entry in glob.glob(f"{glob.escape(folder)}/*"))
     return (*found, *real(filter(os.path.islink, entries)))
+
+
+def opencode_service_files(env: Mapping[str, str]) -> list[str]:
+    """Return the settings of opencode's background service, which may not exist yet.
+
+    They have its password, with which an agent could have it run commands outside the boundary.
+    """
+    files = []
+    for folder in moved_and_usual("$XDG_CONFIG_HOME/opencode $OPENCODE_CONFIG_DIR", env):
+        files += [f"{folder}/service.json", *glob.glob(f"{glob.escape(folder)}/service-*.json")]
+    return files
 
 
 def client_folders(env: Mapping[str, str]) -> tuple[str, ...]:

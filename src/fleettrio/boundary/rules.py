@@ -75,6 +75,12 @@ class Boundary(msgspec.Struct, frozen=True, kw_only=True):
                 raise ConfigError([f"an agent may have made the symlink {link}, which would open {target}; {remedy}"])
         return wider
 
+    def closing(self, paths: Iterable[str]) -> Boundary:
+        """Close files in a readable folder, even if they appear later."""
+        closed = [*map(os.path.realpath, paths)]
+        readable = (path for path in self.read if path not in closed)
+        return replace(self, read=(*readable,), hide=(*self.hide, *closed))
+
     def setting(self, **variables: str) -> Boundary:
         """Set more variables. They are on a command line, so none may be secret."""
         return replace(self, env=self.env | variables)

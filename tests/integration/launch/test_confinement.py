@@ -70,6 +70,17 @@ def test_a_client_cannot_select_a_provider_for_its_next_start(home):
         assert [as_client(client, session_in(home), line) for _ in range(2)] == ["1\n0\n"] * 2
 
 
+def test_the_password_of_opencodes_service_is_closed_even_if_it_is_set_later(home):
+    session = session_in(home)
+    command = confined("opencode", ["sh", "-c", "echo; read go; cat ~/.config/opencode/*"], session)
+    with subprocess.Popen(command, env=session.env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:
+        client.stdout.readline()
+        write(home / ".config/opencode/service.json", '{"password": "made-up"}')
+        later, _ = client.communicate("go")
+    settings = (home / ".config/opencode/opencode.json").read_text()
+    assert [later, as_client("opencode", session, "cat ~/.config/opencode/*")] == [settings] * 2
+
+
 def test_the_users_settings_variable_or_model_opens_a_provider(home):
     write(home / ".codex/config.toml", 'model_provider = "amazon-bedrock"')
     sessions = {

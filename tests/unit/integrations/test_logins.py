@@ -9,7 +9,7 @@ import pytest
 
 from fleettrio.deploy.backup.contents import is_saved
 from fleettrio.integrations.harnesses import integration_of
-from fleettrio.integrations.harnesses.confinement import login_files, synchronise_logins
+from fleettrio.integrations.harnesses.confinement import readable_logins, synchronise_logins
 from fleettrio.integrations.harnesses.folder_copy import FolderCopy
 
 
@@ -19,18 +19,17 @@ def codex(n, user="ann", **tokens):
     return {"tokens": usual | tokens, "last_refresh": f"2030-01-0{n}T00:00:00.123456789Z"}
 
 
-def oauth(n):
-    return {"type": "oauth", "access": f"a{n}", "refresh": f"r{n}", "expires": n}
+def server(n):
+    return {"server_url": "https://example.org", "access_token": f"a{n}", "refresh_token": f"r{n}", "expires_at": n}
 
 
 class Pair:
     """The two files, which start equal."""
 
-    def __init__(self, home, client, login):
-        self.client = client
+    def __init__(self, home, name, login):
         self.env = {"HOME": str(home), "FLEETTRIO_HOME": f"{home}/fleettrio"}
-        copy = FolderCopy(integration_of(client).needs.own_folder, self.env)
-        self.own, self.copy = copy.source / "auth.json", copy.folder / "auth.json"
+        copy = FolderCopy(integration_of("codex").needs.own_folder, self.env)
+        self.own, self.copy = copy.source / name, copy.folder / name
         copy.source.mkdir(parents=True)
         copy.folder.mkdir(parents=True)
         assert self.after(own=login) == [login, login]
@@ -40,13 +39,13 @@ class Pair:
         for name, login in changes.items():
             getattr(self, name).write_text(login if isinstance(login, str) else json.dumps(login))
             os.utime(getattr(self, name), (0, 0))
-        synchronise_logins([self.client], self.env)
+        synchronise_logins(["codex"], self.env)
         return [json.loads(file.read_text()) if file.exists() else None for file in (self.own, self.copy)]
 
 
 @pytest.fixture
 def pair(tmp_path):
-    return Pair(tmp_path, "codex", codex(2))
+    return Pair(tmp_path, "auth.json", codex(2))
 
 
 def test_a_refresh_goes_both_ways_and_the_newer_one_wins(pair):
@@ -75,11 +74,11 @@ def test_nothing_but_a_regular_file_is_read_or_written_in_the_copy(pair, tmp_pat
     other.write_text(json.dumps(codex(3)))
     pair.copy.unlink()
     pair.copy.symlink_to(other)
-    assert login_files(pair.env) == [str(pair.own)]
+    assert [file for file, _ in readable_logins(pair.env)] == [str(pair.own)]
     for make in (lambda _: None, os.mkfifo, os.mkdir, lambda copy: copy.symlink_to(tmp_path)):
         make(pair.copy)
         assert pair.after() == [codex(2)] * 2
-        assert login_files(pair.env) == [str(pair.own), str(pair.copy)]
+        assert [file for file, _ in readable_logins(pair.env)] == [str(pair.own), str(pair.copy)]
         pair.copy.unlink()
     assert json.loads(other.read_text()) == codex(3)
 
@@ -104,12 +103,11 @@ def test_the_users_symlink_stays(pair, tmp_path):
     assert pair.own.is_symlink()
 
 
-def test_each_provider_of_opencode_has_its_own_login(tmp_path):
-    key = {"type": "api", "key": "k"}
-    pair = Pair(tmp_path, "opencode", {"a": oauth(1), "b": oauth(1), "gone": oauth(1), "key": key})
-    own = {"a": oauth(2), "b": oauth(1), "key": key}
-    copy = {"a": oauth(1), "b": oauth(2), "gone": oauth(2), "key": key | {"key": "x"}, "new": key}
-    assert pair.after(own=own, copy=copy) == [{"a": oauth(2), "b": oauth(2), "key": key}] * 2
+def test_each_mcp_server_has_its_own_login(tmp_path):
+    pair = Pair(tmp_path, ".credentials.json", {"a": server(1), "b": server(1), "gone": server(1)})
+    own = {"a": server(2), "b": server(1)}
+    copy = {"a": server(1), "b": server(2), "gone": server(2), "new": server(2)}
+    assert pair.after(own=own, copy=copy) == [{"a": server(2), "b": server(2)}] * 2
 
 
 def test_another_folder_of_the_user_has_another_copy(pair, tmp_path):

@@ -8,7 +8,6 @@ from fleettrio.core.model.permit import Permit
 from fleettrio.daemon.runtime.permissions import Request
 from fleettrio.integrations.harnesses import integration_of
 from fleettrio.integrations.harnesses.claude.launch import unapproved_servers
-from fleettrio.integrations.harnesses.opencode.providers import has_provider, model_problem, model_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 from fleettrio.transports.harness import load_harness
 
@@ -43,37 +42,6 @@ def test_only_its_user_can_approve_a_projects_mcp_servers(tmp_path, file, settin
     (tmp_path / file).write_text(json.dumps(settings))
     session = Unattended(Permit(), tmp_path / "tree", tmp_path / "tree", {"HOME": str(tmp_path)})
     assert unapproved_servers(session) == disabled
-
-
-@pytest.mark.parametrize(
-    ("file", "content", "is_default", "settings"),
-    [
-        ("unrelated.json", {}, False, {"disabled_providers": ["opencode"]}),
-        (".config/opencode/opencode.json", {"model": "a/b"}, True, {}),
-        (".local/share/opencode/auth.json", {"anthropic": {}}, True, {"disabled_providers": ["opencode"]}),
-        (".local/share/opencode/auth.json", {"opencode": {}}, True, {}),
-    ],
-)
-def test_opencode_uses_no_free_model_unless_it_was_chosen(tmp_path, file, content, is_default, settings):
-    (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
-    (tmp_path / file).write_text(json.dumps(content))
-    env = {"HOME": str(tmp_path)}
-    assert (has_provider(env), model_settings(env, tmp_path)) == (is_default, settings)
-
-
-@pytest.mark.parametrize(
-    ("selected", "given", "is_refused"),
-    [
-        ("a/b", "", False),
-        ("a/c", "", False),
-        ("opencode/free", "", True),
-        ("a/b", "a/c", True),
-        ("opencode/x", "opencode/x", False),
-    ],
-)
-def test_opencode_may_not_replace_a_given_model_or_fall_back_to_a_free_one(tmp_path, selected, given, is_refused):
-    (tmp_path / "opencode.json").write_text('{"model": "a/b"}')
-    assert bool(model_problem(selected, given, {"HOME": str(tmp_path)}, tmp_path)) == is_refused
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ import pytest
 
 from fleettrio.runs.git import host_secrets
 from fleettrio.runs.git.secret_values import values_of_login, values_of_settings
+from tests.support.opencode_database import create_database
 
 A = "q8Zr-41xWm0pLk"
 B = "7Hq2-90pLw3xZk"
@@ -126,13 +127,21 @@ def home(tmp_path, monkeypatch):
 
 def test_a_refreshed_token_stays_a_secret(home, monkeypatch):
     login = home / "auth.json"
-    monkeypatch.setattr(host_secrets, "login_files", lambda _env: [str(login)])
+    monkeypatch.setenv("CODEX_HOME", str(home))
     for token in (A, f"{B}-2"):
         login.write_text(json.dumps({"tokens": {"access_token": token}}))
         host_secrets.host_secrets()
     login.unlink()
     origins = dict(host_secrets.host_secrets())
     assert origins[A.encode()] == origins[f"{B}-2".encode()] == "access_token in ~/auth.json"
+
+
+def test_the_keys_in_opencodes_database_are_secrets(home, monkeypatch):
+    monkeypatch.setenv("XDG_DATA_HOME", str(home))
+    tokens = {"type": "oauth", "access": "made-up-1", "refresh": "made-up-2", "metadata": {"accountID": B}}
+    create_database(home / "opencode/opencode.db", one={"type": "key", "key": A}, cred_4f1c9a07be3d52x8KqZ1=tokens)
+    found = {value.decode() for value, origin in host_secrets.host_secrets() if "~/opencode/opencode.db" in origin}
+    assert found == {A, "made-up-1", "made-up-2"}
 
 
 @pytest.mark.parametrize("file", ["opencode/opencode.json", "opencode/config.json", ".opencode/opencode.jsonc"])
@@ -156,6 +165,8 @@ def test_odd_files_hide_no_other_secret(home, monkeypatch):
     (home / "binary").write_bytes(random.Random(1).randbytes(20_000))
     (home / "cut").write_text('{"tokens": {"access_token": "\\ud800 \\u00')
     (home / "token").write_text(A)
-    for name in ("credential_files", "login_files"):
-        monkeypatch.setattr(host_secrets, name, lambda _env: [*map(str, home.iterdir()), str(home / "gone")])
+    (home / "auth.json").symlink_to("pipe")
+    monkeypatch.setenv("CODEX_HOME", str(home))
+    monkeypatch.setenv("OPENCODE_DB", str(home / "binary"))
+    monkeypatch.setattr(host_secrets, "credential_files", lambda _env: [*map(str, home.iterdir()), str(home / "gone")])
     assert A.encode() in dict(host_secrets.host_secrets())

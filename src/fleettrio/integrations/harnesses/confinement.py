@@ -9,7 +9,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.integrations.harnesses import HARNESSES, find_integration
 lazy from fleettrio.boundary.credentials import cloud_paths
 lazy from fleettrio.integrations.harnesses.folder_copy import FolderCopy
-lazy from fleettrio.integrations.harnesses.logins import synchronise
+lazy from fleettrio.integrations.harnesses.logins import Logins, synchronise
 lazy from fleettrio.integrations.harnesses.needs import Needs, OwnFolder
 lazy from fleettrio.integrations.harnesses.unattended import Unattended
 
@@ -25,16 +25,15 @@ def shares_login(client: str) -> bool:
     return any(_own_folders([client]))
 
 
-def login_files(env: Mapping[str, str]) -> list[str]:
-    """Return the existing JSON files whose logins agents' commands can read: the user's, and their copies."""
-    files = []
+def readable_logins(env: Mapping[str, str]) -> Iterator[tuple[str, Logins]]:
+    """Yield the logins that agents' commands can read, with their file: the user's, and the copies."""
     for own in _own_folders(HARNESSES):
         copy = FolderCopy(own, env)
-        for login in own.logins:
-            files.append(copy.source / login.name)
-            if not os.path.islink(copied := copy.folder / login.name):  # an agent would choose what is read
-                files.append(copied)
-    return [str(file) for file in files if os.path.isfile(file)]
+        for store in (login.store(copy) for login in own.logins):
+            for file, read in ((store.own, store.read_own), (store.copied, store.read_copy)):
+                with contextlib.suppress(OSError):  # then it is not copied either
+                    if logins := read():
+                        yield str(file), logins
 
 
 def settings_files(env: Mapping[str, str]) -> list[str]:
@@ -70,7 +69,7 @@ def synchronise_logins(clients: Iterable[str], env: Mapping[str, str]) -> None:
                 with copy.locked():
                     synchronise(copy, login)
             except OSError as error:
-                problems.append(f"cannot synchronise {copy.source / login.name} with its copy for runs: {error}")
+                problems.append(f"cannot synchronise {login.store(copy).own} with its copy for runs: {error}")
     if problems:
         raise ConfigError(problems)
 

@@ -8,21 +8,32 @@ import contextlib
 import hashlib
 import os
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 lazy import shutil
 
+import msgspec
+
 from fleettrio._util.files import locked, make_folder, remove_tree, write_atomic
 from fleettrio.config.paths import resolve_paths
-from fleettrio.integrations.harnesses.needs import OwnFolder
 
 _NOT_COPIED = (".git",)
+
+
+class ClientFolder(msgspec.Struct, frozen=True, kw_only=True):
+    """A client's folder, in place of which a run's agents get a copy."""
+
+    locate: Callable[[Mapping[str, str]], Path]
+    """Return the user's."""
+    copy_name: str
+    """Its path in the folder that the host keeps for this client."""
 
 
 class FolderCopy:
     """The methods that write need the lock, and raise `OSError`."""
 
-    def __init__(self, own: OwnFolder, env: Mapping[str, str]) -> None:
+    def __init__(self, own: ClientFolder, env: Mapping[str, str]) -> None:
+        self.env = env
         self.source = own.locate(env)
         resolved = Path(os.path.realpath(self.source))
         # Each of a user's folders has its own copy, since it may be that of another account.
@@ -40,12 +51,12 @@ class FolderCopy:
 
     def write(self, target: Path, data: bytes) -> None:
         """Make `target` a private file with these contents."""
-        with self._replacing(target) as new:
+        with self.replacing(target) as new:
             write_atomic(new, data, new.with_name("partial"), replace=True)
 
     def remove(self, target: Path) -> None:
         if os.path.lexists(target):
-            with self._replacing(target):
+            with self.replacing(target):
                 pass
 
     def mirror(self, source: Path, target: Path) -> None:
@@ -54,7 +65,7 @@ class FolderCopy:
         present = dict(_entries(target, follows=False))
         if _summary(wanted) == _summary(present):
             return
-        with self._replacing(target) as new:
+        with self.replacing(target) as new:
             for name, status in wanted.items():
                 if stat.S_ISDIR(status.st_mode):
                     (new / name).mkdir(0o700)
@@ -62,7 +73,7 @@ class FolderCopy:
                     shutil.copy2(source / name, new / name)
 
     @contextlib.contextmanager
-    def _replacing(self, target: Path) -> Iterator[Path]:
+    def replacing(self, target: Path) -> Iterator[Path]:
         """Yield the path at which to build the replacement, if there is to be one."""
         if self._staging.exists():  # after a crash
             remove_tree(self._staging)

@@ -1,93 +1,87 @@
 """Keep a user's login and its copy equal, since a refresh on either side invalidates the other.
 
 Invariants:
-1. The user's file decides which logins exist, and for which accounts. So a logout reaches the copy, and is not undone.
+1. The user's store decides which logins exist, and for which accounts. So a logout reaches the copy, and is not undone.
 2. Only a refresh goes the other way: complete, newer tokens for the same account, written since the two were equal.
 3. No symlink in the copy is followed.
 """
 
 import contextlib
-import errno
 import hashlib
 import json
 import math
-import os
-import time
+from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
-from fleettrio._util.files import read_regular, sync_folder, write_atomic
+import msgspec
+
 from fleettrio.integrations.edits.conflicts import lookup
 from fleettrio.integrations.harnesses.folder_copy import FolderCopy
-from fleettrio.integrations.harnesses.needs import Login
+from fleettrio.integrations.harnesses.requirements import read_settings
 
-_MAX_BYTES = 2**20
-_WRITE_S = 1.0
-"""How long a file may be incomplete because a client is writing it in place."""
-_POLL_S = 0.05
-_NOT_A_LOGIN = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL, errno.EFBIG)
-_WHOLE = ""
-type _Logins = dict[str, Any]
+type Logins = dict[str, Any]
+"""Logins in the form of JSON, each under a name that lasts."""
+
+
+class LoginStore(Protocol):
+    """A user's file with logins, and its copy. The methods raise `OSError`, and need the copy's lock to write."""
+
+    own: Path
+    copied: Path
+
+    def read_own(self) -> Logins: ...
+
+    def read_copy(self) -> Logins | None:
+        """Return None if the copy is missing, or an agent has damaged it."""
+
+    def write_own(self, old: Logins, new: Logins) -> bool:
+        """Save refreshed tokens. Return False if the client has changed the logins since they were `old`."""
+
+    def write_copy(self, old: Logins | None, new: Logins) -> bool:
+        """Do the same for all logins in the copy."""
+
+
+class Login(msgspec.Struct, frozen=True, kw_only=True):
+    """Logins with tokens that a client refreshes. The keys are paths with dots."""
+
+    store: Callable[[FolderCopy], LoginStore]
+    access_key: str
+    refresh_key: str
+    time_key: str
+    """A number or an ISO time, which grows with each refresh."""
+    further_keys: tuple[str, ...] = ()
+    """What a refresh may change besides those."""
+    account: Callable[[object], tuple[object, ...]]
+    """Return the values that a refresh of this login keeps. It may fill in one that is None."""
 
 
 def synchronise(copy: FolderCopy, login: Login) -> None:
     """Needs the copy's lock. Raises `OSError`, after which a refresh is still in the copy for the next try."""
-    own_file = Path(os.path.realpath(copy.source / login.name))
-    copied_file = copy.folder / login.name
-    record = copy.private / f"synchronised-{login.name}"
+    store = login.store(copy)
+    record = copy.private / f"synchronised-{store.copied.name}"
+    copied = store.read_copy()
+    own = store.read_own()
 
-    copied = None
-    with contextlib.suppress(PermissionError):  # an agent has changed its mode
-        copied = _read(copied_file)
-    own = _read(own_file)
-    if own is None:
-        copy.remove(copied_file)
-        copy.remove(record)
-        return
-
-    digests = _read(record) or {}
-    logins = _split(login, own)
-    for name, candidate in _split(login, copied or {}).items():
+    digests = _read_record(record)
+    merged = dict(own)
+    for name, candidate in (copied or {}).items():
         has_changed = name in digests and digests[name] != _digest(candidate)
-        if has_changed and _is_refresh(login, logins.get(name), candidate):
-            logins[name] = _with_tokens(login, logins[name], candidate)
-    merged = logins if login.is_table else logins[_WHOLE]
+        if has_changed and _is_refresh(login, own.get(name), candidate):
+            merged[name] = _with_tokens(login, own[name], candidate)
 
-    if merged != own:
-        _write_own(own_file, _encode(merged))
-    if merged != copied:
-        copy.write(copied_file, _encode(merged))
-    if (current := {name: _digest(each) for name, each in logins.items()}) != digests:
-        copy.write(record, _encode(current))
-
-
-def _read(file: Path) -> _Logins | None:
-    """Return a JSON object, or None if the file is missing or anything else."""
-    for _ in range(round(_WRITE_S / _POLL_S)):
-        try:
-            document = json.loads(read_regular(file, _MAX_BYTES))
-        except ValueError, RecursionError:
-            if not _is_being_written(file):
-                return None
-            time.sleep(_POLL_S)
-        except OSError as error:
-            if error.errno in _NOT_A_LOGIN:
-                return None
-            raise
-        else:
-            return document if isinstance(document, dict) else None
-    return None
+    if merged != own and not store.write_own(own, merged):
+        return
+    if merged != copied and not store.write_copy(copied, merged):
+        return
+    if (current := {name: _digest(each) for name, each in merged.items()}) != digests:
+        copy.write(record, json.dumps(current).encode())
 
 
-def _is_being_written(file: Path) -> bool:
-    with contextlib.suppress(FileNotFoundError):
-        return abs(time.time() - file.lstat().st_mtime) < _WRITE_S
-    return False
-
-
-def _split(login: Login, document: _Logins) -> _Logins:
-    return dict(document) if login.is_table else {_WHOLE: document}
+def _read_record(record: Path) -> dict[str, object]:
+    digests = read_settings(record)
+    return digests if isinstance(digests, dict) else {}
 
 
 def _is_refresh(login: Login, old: object, new: object) -> bool:
@@ -102,9 +96,17 @@ def _is_refresh(login: Login, old: object, new: object) -> bool:
     return _time(new, login.time_key) > _time(old, login.time_key)
 
 
-def _with_tokens(login: Login, old: _Logins, new: _Logins) -> _Logins:
-    fields = (key.partition(".")[0] for key in (login.access_key, login.refresh_key, login.time_key))
-    return old | {field: new[field] for field in fields}
+def _with_tokens(login: Login, old: dict[str, Any], new: object) -> dict[str, Any]:
+    for key in (login.access_key, login.refresh_key, login.time_key, *login.further_keys):
+        path = key.split(".")
+        if (value := lookup(new, *path)) is not None:
+            old = _with_value(old, path, value)
+    return old
+
+
+def _with_value(table: dict[str, Any], path: list[str], value: object) -> dict[str, Any]:
+    first, *rest = path
+    return table | {first: _with_value(table[first], rest, value) if rest else value}
 
 
 def _token(entry: object, key: str) -> str:
@@ -122,22 +124,6 @@ def _time(entry: object, key: str) -> float:
             with contextlib.suppress(ValueError, OverflowError):
                 return datetime.fromisoformat(text).timestamp()
     return -math.inf
-
-
-def _write_own(file: Path, data: bytes) -> None:
-    temporary = file.with_name(f".{file.name}.fleettrio")
-    temporary.unlink(missing_ok=True)
-    try:
-        write_atomic(file, data, temporary, replace=True)
-    except OSError as error:
-        if error.errno != errno.EBUSY:
-            raise
-        file.write_bytes(data)  # it is mounted by itself, as in a container
-    sync_folder(file.parent)
-
-
-def _encode(document: object) -> bytes:
-    return json.dumps(document, indent=2).encode()
 
 
 def _digest(entry: object) -> str:

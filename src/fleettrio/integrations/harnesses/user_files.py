@@ -86,6 +86,14 @@ def named_programs(settings: object, env: Mapping[str, str], boundary: Boundary)
             yield from _with_code(file, boundary)
 
 
+def plugin_folders(settings: object, env: Mapping[str, str], boundary: Boundary) -> Iterator[str]:
+    """Yield the code in the folders that these settings name as plugins, which need no manifest."""
+    for folder in named_paths(settings, env):
+        has_entry = any(entry.name.startswith(("index.", "server.", "tui.")) for entry in entries(folder))
+        if has_entry or _is_package(Path(folder), boundary):
+            yield from _package_code(Path(folder))
+
+
 def server_programs(servers: object, env: Mapping[str, str], boundary: Boundary) -> Iterator[str]:
     """Yield the code of a table of MCP servers. One may be given by its folder, as in `uv --directory`."""
     for server in servers.values() if isinstance(servers, dict) else ():

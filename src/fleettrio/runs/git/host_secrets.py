@@ -2,19 +2,18 @@
 
 import contextlib
 import functools
+import json
 import os
 import stat
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from fleettrio._util.environment import inheritable, without_secrets
 from fleettrio.boundary.toolchains import credential_files
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.harnesses.confinement import login_files, settings_files
+from fleettrio.integrations.harnesses.confinement import readable_logins, settings_files
 from fleettrio.runs.git.secret_values import Origins, values_of_login, values_of_settings, values_of_variable
-
-type _Reader = Callable[[bytes, str], Origins]
 
 _MAX_BYTES = 2**20
 
@@ -44,17 +43,23 @@ def _in_variables(variables: frozenset[tuple[str, str]]) -> frozenset[tuple[byte
 
 def _in_files(env: Mapping[str, str]) -> Iterator[Origins]:
     home = os.path.join(env.get("HOME") or os.path.expanduser("~"), "")
-    settings = [*credential_files(env), *settings_files(env)]
-    for paths, reader in ((settings, values_of_settings), (login_files(env), values_of_login)):
-        for path in paths:
-            with contextlib.suppress(OSError):  # agents cannot read it either
-                status = os.stat(path)
-                if stat.S_ISREG(status.st_mode):
-                    name = f"~/{path.removeprefix(home)}" if path.startswith(home) else path
-                    yield _read(path, name, reader, (status.st_ino, status.st_size, status.st_ctime_ns))
+
+    def name_of(path: str) -> str:
+        return f"~/{path.removeprefix(home)}" if path.startswith(home) else path
+
+    for path in (*credential_files(env), *settings_files(env)):
+        with contextlib.suppress(OSError):  # agents cannot read it either
+            status = os.stat(path)
+            if stat.S_ISREG(status.st_mode):
+                yield _in_settings(path, name_of(path), (status.st_ino, status.st_size, status.st_ctime_ns))
+    for path, logins in readable_logins(env):
+        yield _in_logins(json.dumps(logins, indent=1).encode()[:_MAX_BYTES], name_of(path))
 
 
 @functools.lru_cache(maxsize=256)
-def _read(path: str, name: str, reader: _Reader, _version: object) -> Origins:
+def _in_settings(path: str, name: str, _version: object) -> Origins:
     with open(path, "rb") as file:
-        return reader(file.read(_MAX_BYTES), name)
+        return values_of_settings(file.read(_MAX_BYTES), name)
+
+
+_in_logins = functools.lru_cache(maxsize=32)(values_of_login)

@@ -19,7 +19,9 @@ from fleettrio.integrations.edits.toml_edit import read_toml
 from fleettrio.integrations.harnesses import user_files
 from fleettrio.integrations.harnesses.codex.launch import providers
 from fleettrio.integrations.harnesses.folder_copy import FolderCopy
-from fleettrio.integrations.harnesses.needs import Login, Needs, OwnFolder
+from fleettrio.integrations.harnesses.login_file import LoginFile
+from fleettrio.integrations.harnesses.logins import Login
+from fleettrio.integrations.harnesses.needs import Needs, OwnFolder
 from fleettrio.integrations.harnesses.requirements import read_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
@@ -140,16 +142,15 @@ _OWN_FOLDER = OwnFolder(
     settings=lambda env: [*map(Path, located(f"$CODEX_HOME/{_CONFIG} $CODEX_HOME/.env", env))],
     logins=(
         Login(
-            name="auth.json",
-            is_table=False,
+            store=lambda copy: LoginFile(copy, name="auth.json", is_table=False),
             access_key="tokens.access_token",
             refresh_key="tokens.refresh_token",
             time_key="last_refresh",
+            further_keys=("tokens.id_token", "tokens.account_id"),
             account=_account,
         ),
         Login(
-            name=".credentials.json",  # of MCP servers
-            is_table=True,
+            store=lambda copy: LoginFile(copy, name=".credentials.json", is_table=True),  # of MCP servers
             access_key="access_token",
             refresh_key="refresh_token",
             time_key="expires_at",

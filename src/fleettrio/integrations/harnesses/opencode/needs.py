@@ -11,40 +11,46 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from fleettrio._util.files import make_folder
+from fleettrio.boundary.credentials import opencode_service_files
 from fleettrio.boundary.places import create, located
 from fleettrio.boundary.rules import Boundary
 from fleettrio.integrations.edits.conflicts import lookup
 from fleettrio.integrations.harnesses import user_files
 from fleettrio.integrations.harnesses.folder_copy import FolderCopy
-from fleettrio.integrations.harnesses.needs import Login, Needs, OwnFolder
+from fleettrio.integrations.harnesses.logins import Login
+from fleettrio.integrations.harnesses.needs import Needs, OwnFolder
+from fleettrio.integrations.harnesses.opencode.login_database import LoginDatabase, database_of
 from fleettrio.integrations.harnesses.opencode.providers import providers
-from fleettrio.integrations.harnesses.opencode.run_settings import MOVED_VARIABLES, own_files
+from fleettrio.integrations.harnesses.opencode.run_settings import MOVED_VARIABLES
+from fleettrio.integrations.harnesses.opencode.settings import own_files, settings_folder
 from fleettrio.integrations.harnesses.requirements import read_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
 _NAME = "opencode"
-_SETTINGS = """$XDG_CONFIG_HOME/opencode $OPENCODE_CONFIG_DIR $OPENCODE_CONFIG $OPENCODE_TUI_CONFIG $HOME/.opencode
-    $OPENCODE_MODELS_PATH $HOME/.claude/CLAUDE.md $HOME/.claude/skills"""
-_STATE = ("model.json", "kv.json")
-"""The last used model, and the answers to its dialogs."""
+_OTHER_SETTINGS = "$HOME/.opencode $HOME/.claude/skills $OPENCODE_MODELS_PATH"
+_TERMINAL_SETTINGS = "cli.json"
+_FORMER_LOGINS = ("auth.json", "mcp-auth.json")
+"""fleettrio 0.7.0 copied these. A logout would no longer reach them."""
 
 
 def _prepare(session: Unattended, boundary: Boundary) -> Boundary:
     env = session.env
-    create(located("$XDG_CONFIG_HOME/opencode/", env))  # it does not start without this folder
+    create([f"{settings_folder(env)}/"])  # it does not start without this folder
     copy = FolderCopy(_OWN_FOLDER, env)
     data, state = copy.folder.parent, copy.private / "state"
     own_data, own_state = (Path(located(f"${name}", env)[0]) for name in MOVED_VARIABLES)
     with copy.locked():
         make_folder(state / _NAME)
-        for name in _STATE:
-            copy.mirror(own_state / _NAME / name, state / _NAME / name)
+        copy.mirror(own_state / _NAME / "model.json", state / _NAME / "model.json")  # the last used model
+        for name in _FORMER_LOGINS:
+            copy.remove(copy.folder / name)
         _link_other_programs(own_data, data)
         _link_other_programs(own_state, state)
 
     readable = user_files.openable(_named_by_user(env, boundary), boundary)
     wider = boundary.opening(write=[str(copy.folder), str(state / _NAME)], read=readable)
-    return wider.setting(XDG_DATA_HOME=str(data), XDG_STATE_HOME=str(state), OPENCODE_DB="")
+    moved = {"XDG_DATA_HOME": str(data), "XDG_STATE_HOME": str(state), "OPENCODE_DB": database_of(env).name}
+    return wider.closing(opencode_service_files(env)).setting(**moved)
 
 
 def _link_other_programs(own: Path, moved: Path) -> None:
@@ -59,44 +65,53 @@ def _link_other_programs(own: Path, moved: Path) -> None:
 
 def _named_by_user(env: Mapping[str, str], boundary: Boundary) -> Iterator[str]:
     yield from user_files.client_program(_NAME, env, boundary)
-    yield from user_files.with_link_targets(located(f"{_SETTINGS} {user_files.SHARED_INSTRUCTIONS}", env))
+    others = located(f"{_OTHER_SETTINGS} {user_files.SHARED_INSTRUCTIONS}", env)
+    yield from user_files.with_link_targets([str(settings_folder(env)), *map(str, own_files(env)), *others])
 
-    for file in own_files(env):
+    for file in (*own_files(env), settings_folder(env) / _TERMINAL_SETTINGS):
         if boundary.may_write(file):
             continue
         settings = read_settings(file)
-        commands = [lookup(settings, key) for key in ("plugin", "formatter", "lsp")]
-        yield from user_files.named_programs(commands, env, boundary)
-        yield from user_files.server_programs(lookup(settings, "mcp"), env, boundary)
-        yield from user_files.named_paths(lookup(settings, "skills", "paths"), env)
+        plugins = [lookup(settings, key) for key in ("plugin", "plugins")]
+        commands = [lookup(settings, key) for key in ("formatter", "lsp")]
+        yield from user_files.named_programs([plugins, commands], env, boundary)
+        yield from user_files.plugin_folders(plugins, env, boundary)
+        for servers in (lookup(settings, "mcp"), lookup(settings, "mcp", "servers")):
+            yield from user_files.server_programs(servers, env, boundary)
+        yield from user_files.named_paths(lookup(settings, "skills"), env)
         for pattern in user_files.named_paths(lookup(settings, "instructions"), env):
             yield from filter(os.path.isfile, glob.glob(pattern))
 
-        with contextlib.suppress(OSError):  # it does not start without a file that its settings include
+        with contextlib.suppress(OSError):  # a file that its settings include may have a key
             for name in re.findall(r"\{file:([^}]+)\}", file.read_text(errors="replace")):
                 yield from user_files.named_files([name, str(file.parent / name)], env)
 
 
+def _readable_settings(env: Mapping[str, str]) -> list[Path]:
+    """Return the user's settings, with the file of version 1, which may still have a key."""
+    return [*own_files(env), *(settings_folder(env) / name for name in (_TERMINAL_SETTINGS, "config.json"))]
+
+
+def _account(login: object) -> tuple[object, ...]:
+    """The form of the time counts too, because opencode can read none of its logins if one is malformed."""
+    value = lookup(login, "value")
+    expires = lookup(value, "expires")
+    has_valid_time = type(expires) is int and 0 <= expires < 2**53
+    details = (lookup(value, "metadata", key) for key in ("accountID", "enterpriseUrl", "serverUrl"))
+    return lookup(login, "integration_id"), lookup(value, "type"), lookup(value, "methodID"), has_valid_time, *details
+
+
 _OWN_FOLDER = OwnFolder(
-    locate=lambda env: Path(located("$XDG_DATA_HOME/opencode", env)[0]),
+    locate=lambda env: database_of(env).parent,
     copy_name=f"data/{_NAME}",
-    settings=own_files,
+    settings=_readable_settings,
     logins=(
         Login(
-            name="auth.json",
-            is_table=True,
-            access_key="access",
-            refresh_key="refresh",
-            time_key="expires",
-            account=lambda login: tuple(lookup(login, key) for key in ("type", "accountId", "enterpriseUrl")),
-        ),
-        Login(
-            name="mcp-auth.json",
-            is_table=True,
-            access_key="tokens.accessToken",
-            refresh_key="tokens.refreshToken",
-            time_key="tokens.expiresAt",
-            account=lambda login: (lookup(login, "serverUrl"),),
+            store=LoginDatabase,
+            access_key="value.access",
+            refresh_key="value.refresh",
+            time_key="value.expires",
+            account=_account,
         ),
     ),
 )

@@ -1,48 +1,68 @@
-"""Keep opencode from a free model that its user has not chosen. The provider of such a model may keep the project."""
+"""Keep opencode from a model that its user has not chosen. The provider of a free one may keep the project."""
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
+from fleettrio.boundary.places import located
+from fleettrio.integrations.edits.conflicts import lookup
 from fleettrio.integrations.edits.plans import home_of
-from fleettrio.integrations.harnesses.opencode.launch import RESUME
-from fleettrio.integrations.harnesses.requirements import find_setting, read_settings
+from fleettrio.integrations.harnesses.opencode.login_database import database_of, read_logins
+from fleettrio.integrations.harnesses.opencode.settings import (
+    PROVIDER_KEYS,
+    Settings,
+    effective_settings,
+    managed_files,
+    own_files,
+    read_files,
+)
+from fleettrio.integrations.harnesses.requirements import read_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
-_FREE_PROVIDER = "opencode"
-_NO_MODEL = "unknown/unknown"
+NOT_LOGGED_IN = "opencode is not logged in; run `opencode auth login` on its host, or choose a model with --model"
+_FREE_PROVIDERS = ("opencode/", "opencode-go/")
+_MCP_LOGIN = "mcp_"
 
 
 def has_provider(env: Mapping[str, str]) -> bool:
     """Return whether its user has logged in, or has configured a model or a provider."""
-    home = home_of(env)
-    return bool(_logins(env) or _setting("model", env, home) or _setting("provider", env, home))
+    settings = effective_settings(env, home_of(env))
+    return bool(model_in(settings) or _provider_names(settings) or env.get("OPENCODE_API_KEY") or _may_have_login(env))
 
 
-def model_settings(env: Mapping[str, str], cwd: Path) -> dict[str, Any]:
-    """Return the settings that select the model which its terminal would. `opencode acp` prefers a free one."""
-    if _setting("model", env, cwd):
-        return {}
-    if model := _recent_model(env):
-        return {"model": model}
-    if _FREE_PROVIDER in _logins(env):
-        return {}
-    disabled = _setting("disabled_providers", env, cwd)
-    return {"disabled_providers": [*(disabled if isinstance(disabled, list) else ()), _FREE_PROVIDER]}
-
-
-def model_problem(selected: str, given: str, env: Mapping[str, str], cwd: Path) -> str:
-    """Say why opencode must not work with the model that it has `selected`. It replaces one that it does not know."""
-    wanted = given or str(_setting("model", env, cwd) or _recent_model(env))
-    is_free = selected.startswith(f"{_FREE_PROVIDER}/") and _FREE_PROVIDER not in _logins(env)
-    is_fallback = is_free or selected == _NO_MODEL
-    if is_fallback and not wanted:
-        return "opencode is not logged in; run `opencode auth login` on its host, or choose a model with --model"
-    if wanted and (given or is_fallback) and not f"{selected}/".startswith(f"{wanted}/"):
-        return (
-            f"opencode lacks the model {wanted}, and would use {selected}; choose one of `opencode models` with --model"
-        )
+def model_in(settings: object) -> str:
+    """Return the model of these settings or of an agent in them, as `PROVIDER/MODEL`, or ""."""
+    match lookup(settings, "model"):
+        case str(name):
+            return name
+        case {"providerID": str(provider), "model": str(model)}:
+            return f"{provider}/{model}"
     return ""
+
+
+def recent_model(env: Mapping[str, str]) -> str:
+    """Return the model that its terminal would use if the settings name none. `opencode acp` ignores it."""
+    match read_settings(Path(located("$XDG_STATE_HOME/opencode/model.json", env)[0])):
+        case {"recent": [{"providerID": str(provider), "modelID": str(model)}, *_]}:
+            return f"{provider}/{model}"
+    return ""
+
+
+def chooses_free_provider(settings: Settings) -> bool:
+    """Return whether the settings name a model of a provider that has free ones."""
+    models = [model_in(settings), str(settings.get("small_model"))]
+    for agents in (settings.get("agent"), settings.get("agents")):
+        if isinstance(agents, dict):
+            models += map(model_in, agents.values())
+    return any(model.startswith(_FREE_PROVIDERS) for model in models)
+
+
+def model_problem(selected: str, wanted: str) -> str:
+    """Say why opencode must not work with the model that it has `selected`. It replaces one that it does not know."""
+    name = wanted.partition("#")[0]  # a variant may follow
+    is_computed = "{" in name  # as in `{env:MODEL}`
+    if not name or is_computed or f"{selected}/".startswith(f"{name}/"):
+        return ""
+    return f"opencode lacks the model {wanted}, and would use {selected}; choose one of `opencode models` with --model"
 
 
 def providers(session: Unattended) -> list[str]:
@@ -50,27 +70,22 @@ def providers(session: Unattended) -> list[str]:
 
     The last used model only narrows those down.
     """
-    own = session.without_project()
-    if model := own.permit.model or own.setting("model", RESUME.files):
-        return [str(model).partition("/")[0]]
-    recent = _recent_model(own.env).partition("/")[0]
-    return [name for name in own.merged("provider", RESUME.files) if recent in ("", name)]
+    own = read_files((*own_files(session.env), *managed_files()))
+    if model := session.permit.model or model_in(own):
+        return [model.partition("/")[0]]
+    recent = recent_model(session.env).partition("/")[0]
+    return [name for name in _provider_names(own) if recent in ("", name)]
 
 
-def _recent_model(env: Mapping[str, str]) -> str:
-    state = Path(env.get("XDG_STATE_HOME") or home_of(env) / ".local/state")
-    match read_settings(state / "opencode/model.json"):
-        case {"recent": [{"providerID": str(provider), "modelID": str(model)}, *_]}:
-            return f"{provider}/{model}"
-    return ""
+def _provider_names(settings: Settings) -> list[str]:
+    tables = (settings.get(key) for key in PROVIDER_KEYS)
+    return [name for table in tables if isinstance(table, dict) for name in table]
 
 
-def _setting(key: str, env: Mapping[str, str], cwd: Path) -> object:
-    return find_setting(key, RESUME.files, env, cwd)[0]
-
-
-def _logins(env: Mapping[str, str]) -> list[str]:
-    data = Path(env.get("XDG_DATA_HOME") or home_of(env) / ".local/share")
-    logins = read_settings(data / "opencode/auth.json")
-    providers = list(logins) if isinstance(logins, dict) else []
-    return [*providers, _FREE_PROVIDER] if "OPENCODE_API_KEY" in env else providers
+def _may_have_login(env: Mapping[str, str]) -> bool:
+    try:
+        logins = read_logins(database_of(env))
+    except OSError:  # the agent's start says why
+        return True
+    names = (login.get("integration_id") for login in logins.values())
+    return any(name and not name.startswith(_MCP_LOGIN) for name in names)

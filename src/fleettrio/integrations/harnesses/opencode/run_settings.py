@@ -1,78 +1,116 @@
-"""The settings that opencode gets inside the boundary of a run, through the plugin `run_settings.js`.
+"""The settings and variables that opencode gets in a run.
 
-A project's settings can give a provider another address, to which opencode would send its user's key. So they count as
-they were at the run's first start of opencode, which is on the user's own commit.
+A project's settings can select a model, or give a provider another address, to which opencode would send its user's
+key. So they count as they were at the run's first start of opencode, which is on the user's own commit. opencode cannot
+be told to ignore a part of them. If agents have changed that part, it therefore loads nothing from the project, and is
+given the earlier settings instead.
 """
 
+import hashlib
 import json
-from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any
+
+import msgspec
 
 from fleettrio.boundary.places import located
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import write_private
-from fleettrio.integrations.edits.conflicts import lookup
+from fleettrio.integrations.harnesses.opencode.providers import chooses_free_provider, model_in, recent_model
+from fleettrio.integrations.harnesses.opencode.settings import (
+    NO_PROJECT_VARIABLE,
+    PROVIDER_KEYS,
+    Settings,
+    effective_settings,
+    given_settings,
+    merged,
+    project_files,
+    read_files,
+)
 from fleettrio.integrations.harnesses.requirements import read_settings
 from fleettrio.integrations.harnesses.unattended import Unattended
 
 MOVED_VARIABLES = ("XDG_DATA_HOME", "XDG_STATE_HOME")
-_NAMES = ("opencode.json", "opencode.jsonc")
-_OWN_FOLDERS = "$XDG_CONFIG_HOME/opencode $HOME/.opencode $OPENCODE_CONFIG_DIR"
-_MANAGED = Path("/etc/opencode")
-_PLUGIN = Path(__file__).with_suffix(".js")
-type _Table = dict[str, Any]
+_PLUGIN = Path(__file__).with_name("run_plugin")
 
 
-def run_settings(session: Unattended) -> _Table:
-    """Return the settings to add. Raises `ConfigError`."""
+class _Project(msgspec.Struct, frozen=True):
+    """The settings in a checkout."""
+
+    settings: Settings
+    unreadable: list[str]
+    """The digests of the files that are not JSON. They may be once opencode has put in the variables that they name."""
+
+    @property
+    def guarded(self) -> list[object]:
+        return [self.unreadable, *(self.settings.get(key) for key in ("model", *PROVIDER_KEYS))]
+
+
+def run_settings(session: Unattended) -> Settings:
+    """Return the settings to add to those in the environment. Raises `ConfigError`."""
+    settings = _replacement(session) or {}
+    if session.permit.model:
+        settings["model"] = session.permit.model
+    elif not model_in(_chosen(session)) and (recent := recent_model(session.env)):
+        settings["model"] = recent
     if session.permit.everything:
-        return {}
+        return settings
+
     variables = {name: located(f"${name}", session.env)[0] for name in MOVED_VARIABLES}
-    return {"plugin": [[_PLUGIN.as_uri(), {"variables": variables, "providers": _changed_providers(session)}]]}
+    plugin = {"package": _PLUGIN.as_uri(), "options": {"variables": variables, "directory": str(session.cwd)}}
+    return merged([settings, {"plugins": [plugin]}])
 
 
-def own_files(env: Mapping[str, str]) -> list[Path]:
-    """Return the files of its user's settings. A later one takes precedence."""
-    in_folders = (Path(folder, name) for folder in located(_OWN_FOLDERS, env) for name in _NAMES)
-    named = located("$OPENCODE_CONFIG", env)
-    return [*map(Path, located("$XDG_CONFIG_HOME/opencode/config.json", env)), *in_folders, *map(Path, named)]
+def run_variables(session: Unattended) -> dict[str, str]:
+    """Return the variables to add. Raises `ConfigError`."""
+    variables = {}
+    if not chooses_free_provider(merged([_chosen(session), run_settings(session)])):
+        variables["OPENCODE_DISABLE_FREE_MODELS"] = "1"
+    if not session.permit.everything:
+        variables["OPENCODE_FILEWATCHER_DISABLE"] = "1"  # or it would apply an agent's edit of its settings at once
+    if _replacement(session) is not None:
+        variables[NO_PROJECT_VARIABLE] = "1"
+    return variables
 
 
-def _changed_providers(session: Unattended) -> _Table:
-    """Return the earlier settings of each provider that agents have changed, or None if it had none."""
-    current = _providers(map(read_settings, _project_files(session)))
-    record = session.run_folder / "opencode-providers.json"
+def _chosen(session: Unattended) -> Settings:
+    """Return the settings without any edit of the run's agents."""
+    if session.permit.everything:
+        return effective_settings(session.env, session.cwd)
+    return merged([effective_settings(session.env, session.run_folder), _first(session).settings])
+
+
+def _replacement(session: Unattended) -> Settings | None:
+    """Return what opencode gets in place of the project's settings, or None if it may load those."""
+    if session.permit.everything:
+        return None
+    first = _first(session)
+    if first.guarded == _current(session).guarded:
+        return None
+    given = given_settings(session.env)
+    earlier = {key: value for key, value in first.settings.items() if key not in given}
+    folders = (folder for folder in (session.cwd, *session.cwd.parents) if folder.is_relative_to(session.worktree))
+    return merged([earlier, {"instructions": [str(folder / "AGENTS.md") for folder in folders]}])
+
+
+def _first(session: Unattended) -> _Project:
+    record = session.run_folder / "opencode-settings.json"
     if not record.exists():
-        write_private(record, json.dumps(current).encode(), replace=False)
-    first = read_settings(record)
-    if not isinstance(first, dict):
-        raise ConfigError([f"{record} is damaged; remove it, if no agent has changed opencode's providers"])
-
-    changed = [name for name in current.keys() | first.keys() if current.get(name) != first.get(name)]
-    if not changed:
-        return {}
-    given = json.loads(session.env.get("OPENCODE_CONFIG_CONTENT", "").strip() or "{}")
-    managed = (read_settings(_MANAGED / name) for name in _NAMES)
-    trusted = _providers([*map(read_settings, own_files(session.env)), {"provider": first}, given, *managed])
-    return {name: trusted.get(name) for name in changed}
+        write_private(record, json.dumps(msgspec.to_builtins(_current(session))).encode(), replace=False)
+    try:
+        return msgspec.convert(read_settings(record), _Project)
+    except msgspec.ValidationError:
+        raise ConfigError([f"{record} is damaged; remove it, if no agent has changed opencode's settings"]) from None
 
 
-def _project_files(session: Unattended) -> list[Path]:
-    folders = [folder for folder in (session.cwd, *session.cwd.parents) if folder.is_relative_to(session.worktree)]
-    places = (*reversed(folders), *(folder / ".opencode" for folder in folders))
-    return [place / name for place in places for name in _NAMES]
+def _current(session: Unattended) -> _Project:
+    files = [file for file in project_files(session.env, session.cwd) if file.is_relative_to(session.worktree)]
+    unreadable = [file for file in files if file.is_file() and read_settings(file) is None]
+    return _Project(read_files(files), [*map(_digest, unreadable)])
 
 
-def _providers(documents: Iterable[object]) -> _Table:
-    merged: _Table = {}
-    for document in documents:
-        for key in ("providers", "provider"):  # it also takes the spelling of version 2
-            if isinstance(table := lookup(document, key), dict):
-                merged = _merged(merged, table)
-    return merged
-
-
-def _merged(old: _Table, new: _Table) -> _Table:
-    tables = (key for key in old if isinstance(old[key], dict) and isinstance(new.get(key), dict))
-    return old | new | {key: _merged(old[key], new[key]) for key in tables}
+def _digest(file: Path) -> str:
+    try:
+        with file.open("rb") as opened:
+            return hashlib.file_digest(opened, "sha256").hexdigest()
+    except OSError:  # opencode cannot read it either
+        return ""
