@@ -30,6 +30,7 @@ lazy from fleettrio.integrations.acp.clients import (
     REFUSAL_NOTICE,
     SideChannel,
     extra_arguments,
+    extra_variables,
     is_fleet_tool,
     is_subagent,
 )
@@ -62,6 +63,7 @@ Spawner = Callable[[Callable[[], Awaitable[object]]], None]
 """Runs a function in the background, for as long as the program lives."""
 _Started = tuple[subprocess.Popen[bytes], int, int]
 """A program, with the descriptors of its input and its output."""
+type _Kind = Callable[[Connection, AcpCommand, trio.Nursery], Adapter]
 
 
 class _Translator(Protocol):
@@ -73,9 +75,10 @@ class _Translator(Protocol):
     def handle(self, message: Json) -> None: ...
 
 
-def run_adapter(command: AcpCommand, saved: str, kind: type[Adapter] | None = None, argv: Sequence[str] = ()) -> None:
+def run_adapter(command: AcpCommand, saved: str, kind: _Kind | None = None, argv: Sequence[str] = ()) -> None:
     """Run the program or `argv`, continuing the conversation `saved`, until that raises `Failure`."""
     argv = argv or [*command.argv, *extra_arguments(command.argv, mcp_command())]
+    os.environ.update(extra_variables(argv, os.environ))
     started = _start(argv)
     trio.run(_serve, started, saved, lambda agent, nursery: (kind or Adapter)(agent, command, nursery), Connection)
 

@@ -74,7 +74,7 @@ async def open_session(agent: Connection, command: AcpCommand, saved: str) -> Se
             methods = ", ".join(str(one.get("id")) for one in objects(hello.get("authMethods")))
             advice = LOG_IN + (f", or select a method with --auth ({methods})" if methods else "")
             problem = f"{advice if error.needs_login else 'the program cannot open a session'}: {error}"
-            raise Failure(problem, outage_of(error.fields, str(error))) from None
+            raise Failure(problem, outage_of(error.fields, str(error))) from error
         if not isinstance(opened.get("sessionId"), str):
             raise Failure("the program opened a session without an id")
         mode = await _select_mode(agent, opened, command.mode)

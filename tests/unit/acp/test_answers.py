@@ -1,6 +1,7 @@
 """The adapter reports a turn's whole answer, whatever else the program sends and in whatever order."""
 
 import contextlib
+import functools
 import json
 import tempfile
 import typing
@@ -25,6 +26,7 @@ SUBAGENTS = [
     {"claudeCode": {"parentToolUseId": "t"}},
     {"parentToolCallId": "t"},
     {"github.com/copilot": {"agentId": "a"}},
+    {"opencode/child-session": {"id": "a"}},
 ]
 
 
@@ -114,18 +116,36 @@ def answers(lines):
     return [line["text"] for line in lines if line["type"] == "result"]
 
 
+OPENCODE = functools.partial(OpenCode, reports=None)
+
+
+def opencode(name, **params):
+    return {"method": f"_fleettrio/{name}", "params": {"sessionId": OWN, **params}}
+
+
 @pytest.mark.parametrize(
-    ("status", "owner", "is_ordered", "waits"),
-    [("idle", OWN, True, False), ("busy", OWN, True, True), ("idle", "other", True, True), ("idle", OWN, False, True)],
+    ("owner", "is_ordered", "waits"), [(OWN, True, False), ("other", True, True), (OWN, False, True)]
 )
-def test_opencode_needs_no_pause_once_its_plugin_has_reported_the_end(status, owner, is_ordered, waits):
-    report = {"method": "_fleettrio/status", "params": {"sessionId": owner, "type": status}}
+def test_opencode_needs_no_pause_once_its_plugin_has_reported_the_end(owner, is_ordered, waits):
+    report = opencode("idle", sessionId=owner, finish="stop")
     rest = [end(), 0.1, say(" more")]
-    lines = run([say("one"), report, *rest], [say("two"), *rest], is_ordered=is_ordered, kind=OpenCode)
+    lines = run([say("one"), report, *rest], [say("two"), *rest], is_ordered=is_ordered, kind=OPENCODE)
     assert answers(lines) == [f"one more{MARK}" if waits else "one", f"two more{MARK}"]
     assert any(line["type"] == "told" for line in lines) != waits
 
 
+def test_opencodes_plugin_adds_an_unfinished_response_and_the_end_of_a_limit():
+    body = json.dumps({"error": {"type": "usage_limit_reached", "resets_at": 2**32}})
+    limit = opencode(
+        "error", type="provider.quota", message="The usage limit has been reached", response={"body": body}
+    )
+    failure = {"error": {"code": -32603, "message": "Internal error: The usage limit has been reached"}}
+    lines = run([say("Done, but"), end(), opencode("idle", finish="unknown")], [failure, limit], kind=OPENCODE)
+    unfinished, limited = (line for line in lines if line["type"] == "result")
+    assert (bool(unfinished["problem"]), limited["outage"]["until"]) == (True, 1_000 * 2**32)
+
+
+OPENCODES_RETRY = update("session_info_update", _meta={"opencode/retry": {"error": {"type": "provider.transport"}}})
 RETRY = {"method": "_session/retrying", "params": {"sessionId": OWN, "category": "rate_limited", "detail": "429"}}
 
 
@@ -135,6 +155,7 @@ RETRY = {"method": "_session/retrying", "params": {"sessionId": OWN, "category":
         ([RETRY, 40.0, RETRY, 40.0, say("ok")], ["retrying", "responded"]),
         ([RETRY, 40.0, start("call"), RETRY, 40.0, say("ok"), 100.0], ["responded", "responded"]),
         ([RETRY], []),
+        ([OPENCODES_RETRY, 80.0, say("ok")], ["retrying", "responded"]),
     ],
 )
 def test_only_lasting_retries_are_an_outage(steps, expected):

@@ -5,13 +5,15 @@ import json
 import os
 import re
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from fleettrio._util.answers import OUTPUT_LIMIT
 from fleettrio._util.versions import predates
 from fleettrio.core.model.outage import Outage
-from fleettrio.integrations.acp.errors import outage_in_retry
+from fleettrio.integrations.acp.errors import outage_in_opencodes_retry, outage_in_retry
 from fleettrio.integrations.harnesses import integration_of
+from fleettrio.integrations.harnesses.opencode.launch import with_config
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.harnesses.requirements import Requirements
@@ -39,7 +41,7 @@ _OTHER_PROGRAMS = {
 _ORDERED_SINCE = {
     _CODEX_ADAPTER: "2.13.0",  # drains its queue of notifications
     "Copilot": "1.0.102",  # responds after its `session.idle` event
-    "OpenCode": "1.19.5",  # waits for `idle` in its event stream, which 1.17 did not
+    "OpenCode": "2.2.5",  # takes the text and the end of a turn from one stream of events
     "gemini-cli": "0.72.0",  # awaits each chunk
     "qwen-code": "0.24.4",  # queues each chunk for output as it arrives
     "fleettrio": "0",  # the scripted programs of the demo and the tests
@@ -52,6 +54,8 @@ _FAILED = "the program failed: "
 _QUALIFIED = re.compile(rf"mcp__{MCP_NAME}__(?:fleet_[a-z]+|claim)")
 _COPILOT = re.compile(r"copilot(?:@[^/]+)?")
 """The program, or the last part of its npm package, which `npx` takes with a version."""
+_OPENCODE = re.compile(r"(?:.*/)?opencode|@opencode/cli(?:@[^/]+)?")
+_OPENCODE_PLUGIN = Path(__file__).with_name("opencode_plugin")
 
 
 @dataclasses.dataclass
@@ -84,6 +88,8 @@ class SideChannel:
                     self.problem, self.outage = _FAILED if self._is_reporting else "", None
             case ("_session/retrying", error) | ("session/update", {"update": {"_meta": {"codex": {"error": error}}}}):
                 self.retrying = outage_in_retry(error)
+            case "session/update", {"update": {"_meta": {"opencode/retry": dict(retry)}}}:
+                self.retrying = outage_in_opencodes_retry(retry)
             case "github.com/copilot/sessionEvent", {"type": str(kind), "data": dict(data)}:
                 self._on_copilot_event(kind, data, is_own=not params.get("agentId"))
 
@@ -133,6 +139,7 @@ def is_subagent(update: Mapping[str, Any]) -> bool:
             {"claudeCode": {"parentToolUseId": str()}}
             | {"parentToolCallId": str()}  # Qwen
             | {"github.com/copilot": {"agentId": str()}}
+            | {"opencode/child-session": dict()}
         ):
             return True
     return False
@@ -144,6 +151,13 @@ def extra_arguments(argv: Sequence[str], server: Sequence[str]) -> list[str]:
         return []
     entry = {"type": "local", "command": server[0], "args": server[1:], "tools": ["*"]}
     return ["--additional-mcp-config", json.dumps({"mcpServers": {MCP_NAME: entry}}), f"--allow-tool={MCP_NAME}"]
+
+
+def extra_variables(argv: Sequence[str], env: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables with which the program's model can call the fleet's tools. Raises `ConfigError`."""
+    if "acp" not in argv or not any(map(_OPENCODE.fullmatch, argv)):
+        return {}
+    return with_config(env, {"plugins": [{"package": _OPENCODE_PLUGIN.as_uri(), "options": {"server": MCP_NAME}}]})
 
 
 def is_fleet_tool(call: Mapping[str, Any]) -> bool:

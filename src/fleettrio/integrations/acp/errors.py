@@ -6,6 +6,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from fleettrio.core.model.outage import Outage
+from fleettrio.integrations.harnesses.dialect import Fields
+from fleettrio.integrations.harnesses.opencode.errors import outage_in_error
 from fleettrio.integrations.harnesses.outages import classify
 from fleettrio.integrations.harnesses.resets import reset_ms_in
 from fleettrio.integrations.harnesses.stream_errors import rejected_until_ms
@@ -64,6 +66,12 @@ def outage_in_retry(notice: Any) -> Outage | None:
             return None
     outage = classify(str(text or ""), code=code)
     return Outage(outage.reason, outage.text) if outage else None
+
+
+def outage_in_opencodes_retry(retry: Mapping[str, Any]) -> Outage | None:
+    """Return the outage for which opencode says that it is trying again. It lasts until the next try."""
+    error = found if isinstance(found := retry.get("error"), dict) else {}
+    return outage_in_error(Fields(error | {"next": _iso_ms(retry.get("nextRetryAt"))}))
 
 
 def _iso_ms(value: object) -> int:
