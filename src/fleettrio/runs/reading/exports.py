@@ -6,15 +6,16 @@ from pathlib import Path
 
 from fleettrio.runs.reading.graph import Reading
 from fleettrio.runs.reading.records.csv_syntax import find_header, read_table
-from fleettrio.runs.reading.records.holders import TaskList, find_list
+from fleettrio.runs.reading.records.fields import is_task
 from fleettrio.runs.reading.records.json_syntax import is_json, read_json
-from fleettrio.runs.reading.records.listing import read_list
 from fleettrio.runs.reading.records.record import Record
-from fleettrio.runs.reading.records.tools import without_board
-from fleettrio.runs.reading.records.trackers import read_tracker
 from fleettrio.runs.reading.records.yaml_syntax import may_be_yaml, read_yaml, top_records
 from fleettrio.runs.reading.task_file import TaskFileError, Unclear
 from fleettrio.schema.runs import MAX_TASKS
+lazy from fleettrio.runs.reading.records.holders import TaskList, find_list
+lazy from fleettrio.runs.reading.records.listing import read_list
+lazy from fleettrio.runs.reading.records.tools import without_board
+lazy from fleettrio.runs.reading.records.trackers import read_tracker
 
 
 def read_data(source: str, path: str, file: Path | None, *, as_list: bool) -> Reading | None:
@@ -49,7 +50,7 @@ def _yaml_documents(source: str, suffix: str) -> list[object]:
     """Return the documents of a file that is meant as YAML. Much Markdown is valid YAML too, and gives none."""
     if suffix in (".yaml", ".yml"):
         documents = read_yaml(source)
-        return documents if any(map(_has_mappings, documents)) else []
+        return documents if any(map(_is_data, documents)) else []
     if suffix in (".md", ".markdown") or not may_be_yaml(source):
         return []
     try:
@@ -60,12 +61,15 @@ def _yaml_documents(source: str, suffix: str) -> list[object]:
     return documents if not has_front_matter and any(map(_has_records, documents)) else []
 
 
-def _has_mappings(document: object) -> bool:
-    return any(isinstance(each, Record) for each in (document if isinstance(document, list) else [document]))
+def _is_data(document: object) -> bool:
+    """Return whether a document is a mapping or a list of mappings. A list of sentences is read as Markdown."""
+    return all(isinstance(each, Record) for each in (document if isinstance(document, list) else [document]))
 
 
 def _has_records(value: object) -> bool:
-    """Return whether a value has a list of mappings with several keys, which a list in Markdown does not give."""
-    if isinstance(value, Record):
-        return any(map(_has_records, value.values()))
-    return isinstance(value, list) and any(isinstance(each, Record) and len(each) > 1 for each in value)
+    """Return whether a value has a task with several fields, which a list in Markdown does not give."""
+    if not isinstance(value, Record | list):
+        return False
+    inside = [*value.values()] if isinstance(value, Record) else value
+    is_found = any(isinstance(each, Record) and len(each) > 1 and is_task(each, is_listed=True) for each in inside)
+    return is_found or any(map(_has_records, inside))

@@ -26,10 +26,10 @@ def arrange(tasks: list[Task], source: TaskList, *, is_sequence: bool = False) -
     outside = follow_links(tasks, index)
     fields = [*(Field(*each) for each in source.beside.items()), *(each for task in tasks for each in task.fields.all)]
     is_sequence = is_sequence or source.is_sequence or any(map(_asks_for_sequence, fields))
-    is_ordered = follow_positions(tasks, is_sequence=is_sequence)
+    is_ordered = is_sequence or any(task.after for task in tasks)
+    has_phases = follow_positions(tasks, is_sequence=is_sequence)
     warnings = follow_parts(tasks, index)
-    is_ordered = is_ordered or any(task.after for task in tasks)
-    if not is_ordered:
+    if not (has_phases or any(task.after for task in tasks)):
         _check_groups(tasks)
     check_fields(tasks, index, is_ordered=is_ordered)
     check_beside(source.beside, tasks, index, is_ordered=is_ordered)
@@ -43,7 +43,7 @@ def left_out(tasks: list[Task]) -> list[str]:
     for task in tasks:
         if task.state != "postponed" or (task.status.progress is Progress.OPEN and not task.is_group):
             continue
-        name = next(iter(task.names.values()), shorten(task.title, 40))
+        name = shorten(task.title or task.id, 40)
         cause = (task.kind or "group") if task.status.progress is Progress.OPEN else task.status.word
         names.append(f"{name} in line {task.line} ({cause})")
     return warning("left out, because of their status or type:", names)

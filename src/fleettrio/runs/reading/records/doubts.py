@@ -25,9 +25,10 @@ _FOREIGN = re.compile(
 """Names for a title, a state or an order in other languages, as far as their letters do not give them away."""
 _ORDER = re.compile(
     r"depend|prereq|predecess|successor|preced|\b(?:deps?|block(?:ed|ers?|ing)|after|before|waits?|waiting|follows"
-    r"|upstream|downstream|order|sequence|waves?|gantt|critical path)\b"
+    r"|upstream|downstream|order|sequence|waves?|gantt|critical path|(?:requires|needs) (?:task|step|id)s?)\b"
 )
-_FAMILY = re.compile(r"\b(?:parents?|child|children|belongs|indent)\b")
+_RELATION = re.compile(r"\b(?:parents?|child|children|belongs|requires|needs|next|prev|previous)\b")
+"""Words that state a parent or an order if the field has the ids of records."""
 _STATE = re.compile(r"\b(?:status|state|done|completed?|completion|finished|progress)\b")
 _REMARK = re.compile(
     r".*\b(?:count|reasons?|notes?|summary|criteria|when|definition|signal|promise|target|estimated?|expected)\b.*"
@@ -37,6 +38,16 @@ _REMARK = re.compile(
 _MENTION = re.compile(
     r"relate|see also|parallel|conflict|duplicate|refer|link|mention|source|origin|supersede|label|tag"
 )
+_ELSEWHERE = re.compile(
+    r".*\b(?:milestones?|comments?|projects?|sprints?|cycle|assignees?|author|user|attachments?|references?|links?"
+    r"|sources?|resources?|docs|files|requests?|criteria|risks?|history|memberships)\b.*"
+)
+"""The fields that are about other things, which have titles and states of their own."""
+_FOREIGN_DONE = re.compile(
+    r"erledigt|fertig|abgeschlossen|hech[oa]|feit[oa]|completad[oa]|conclu[ií]d[oa]|terminad[oa]|termin[ée]e?|fait|fatto"
+    r"|klaar|selesai|готово|выполнено|сделано|已?完成|完了|완료"
+)
+_GRAPH = re.compile(r"\b(?:phases?|stages?|edges|graph|dag|flow|batches|execution|schedule)\b")
 _TYPED_LINK = re.compile(r"(?i)blocks|blocked.?by|depends|dependency|predecessor|successor")
 _STATES = (Meaning.STATUS, Meaning.PROGRESS, Meaning.DONE)
 
@@ -62,6 +73,8 @@ def check_fields(tasks: list[Task], index: Index, *, is_ordered: bool) -> None:
                 raise unreadable(task.line, field.key, "what may be a state")
             if not is_ordered and _holds_order(field.value):
                 raise unreadable(task.line, field.key, "what may be an order")
+            if not is_ordered and not task.position and len(tasks) > 1 and _holds_tasks(field):
+                raise unreadable(task.line, field.key, "what may be further tasks")
             if _says_something(field.value) and not _REMARK.fullmatch(spaced(field.key)):
                 columns[field.key].append((task, field.value))
     for key, cells in columns.items():
@@ -73,30 +86,32 @@ def check_fields(tasks: list[Task], index: Index, *, is_ordered: bool) -> None:
         # A single number, such as a priority, equals an id by chance.
         is_chance = all(re.fullmatch(r"[\d.]+", scalar(value)) for _, value in cells)
         is_harmless = is_ordered or is_chance or _MENTION.search(name)
-        if _ORDER.search(name) or _FAMILY.search(name) or not is_harmless:
+        if _ORDER.search(name) or _RELATION.search(name) or not is_harmless:
             raise unreadable(line, key, "the ids of other records, and may state an order or a parent")
 
 
 def check_beside(beside: Record, tasks: list[Task], index: Index, *, is_ordered: bool) -> None:
     """Check the fields beside the list of tasks, such as a separate graph or a list of finished ids."""
     has_states = any(has_state(task.fields) for task in tasks)
+    has_positions = any(task.position for task in tasks)
     for key, value in _nested(beside):
         name = spaced(key)
-        may_be_order = _ORDER.search(name) or re.search(r"\b(?:phases?|stages?|edges|graph|batches|execution)\b", name)
-        may_be_state = _STATE.search(name)
-        is_telling = (may_be_order and not is_ordered) or (may_be_state and not has_states)
-        if not is_telling or _REMARK.fullmatch(name):
+        if has_positions and name in ("phases", "stages", "waves"):  # which the tasks name themselves
             continue
-        is_count = scalar(value).isdecimal()
-        names_tasks = not is_count and any(index.find(word) for word in _words(value))
-        if names_tasks or (may_be_state and not has_states and says_done(scalar(value))):
+        if _REMARK.fullmatch(name) or scalar(value).isdecimal():  # a number is a count
+            continue
+        named = {word for word in _words(value) if index.find(word)}
+        ids = {word for word in named if index.by_id(word) and not word.isdecimal()}
+        may_be_order = len(ids) > 1 or (named and (_ORDER.search(name) or _GRAPH.search(name)))
+        may_be_state = (_STATE.search(name) or says_done(name)) and (named or says_done(scalar(value)))
+        if (may_be_order and not is_ordered) or (may_be_state and not has_states):
             problem = f"starts an object whose field {shorten(key, 80)!r} may state the order or the state of its tasks"
             raise Unclear(beside.line, problem, "state that in each task")
 
 
 def _may_be_state(field: Field) -> bool:
     name, value = spaced(field.key), unwrapped(field.value)
-    if _REMARK.fullmatch(name):
+    if _REMARK.fullmatch(name) or _ELSEWHERE.fullmatch(name):
         return False
     if name in ("enabled", "active", "is active", "open", "is open", "pending"):
         return not is_filled(value)
@@ -106,7 +121,9 @@ def _may_be_state(field: Field) -> bool:
         return any(_may_be_state(Field(*each)) for each in value.items())
     is_word = len(field.text.split()) <= 3
     is_named = _STATE.search(name) or meaning_of(field.key) in _STATES
-    return says_done(field.text) or bool(is_named and is_word and progress_of(field.text) is not Progress.OPEN)
+    if says_done(field.text) or _FOREIGN_DONE.fullmatch(field.text.lower()):
+        return True
+    return bool(is_named and is_word and progress_of(field.text) is not Progress.OPEN)
 
 
 def _holds_order(value: object) -> bool:
@@ -121,6 +138,13 @@ def _holds_order(value: object) -> bool:
         if compact(key) in ("type", "rel", "linktype", "relation") and _TYPED_LINK.search(scalar(each)):
             return True
     return any(map(_holds_order, value.values()))
+
+
+def _holds_tasks(field: Field) -> bool:
+    values = unwrapped(field.value)
+    if not isinstance(values, list) or _ELSEWHERE.fullmatch(spaced(field.key)):
+        return False
+    return any(isinstance(each, Record) and {"title", "task"} & {*map(compact, each)} for each in values)
 
 
 def _says_something(value: object) -> bool:

@@ -12,7 +12,7 @@ from fleettrio.runs.reading.records.states import has_state, says_done
 from fleettrio.runs.reading.records.tasks import task_fields
 from fleettrio.runs.reading.task_file import Unclear
 
-_SEQUENCE = re.compile(r"(?:\w+ )?(?:steps|phases|stages|waves)|plan|sequence")
+_SEQUENCE = re.compile(r"(?:\w+ )?(?:steps|phases|stages|waves|milestones|sprints)|plan|sequence")
 """The names of lists whose elements follow each other."""
 _TASKS = re.compile(r"tasks|todos|issues|items|cards|tickets|stories|user stories|work items|backlog")
 _ENVELOPE = re.compile(r"data|results|records|nodes|edges|value")
@@ -58,12 +58,14 @@ def find_list(head: list[Record], rest: Iterator[Record]) -> TaskList:
     if len(head) == 1 and not (fields := Fields(head[0])).of(Meaning.BODY):
         found = [*_candidates(head[0])]
         is_titled = "title" in head[0]
+        if is_titled or has_state(fields):  # strings are then the steps of this one task
+            found = [each for each in found if not _has_only_texts(each.value)]
         for pattern in (_TASKS, _SEQUENCE, _ENVELOPE):
             known = [each for each in found if pattern.fullmatch(spaced(each.key))]
             chosen = next((each for each in known if each.records), known[0] if known else None)
             if chosen and (chosen.records or not is_titled):
                 return _checked(head[0], chosen, found)
-        is_one_task = is_titled or (not found and is_task(key for key, _ in fields.all if key != "description"))
+        is_one_task = is_titled or (not found and is_task(_keys_of_texts(fields)))
         if len(found) == 1 and not is_one_task:
             return _checked(head[0], found[0], found)
         if not is_one_task:
@@ -71,6 +73,11 @@ def find_list(head: list[Record], rest: Iterator[Record]) -> TaskList:
     if head and not any(_is_task(record, is_listed=False) for record in head):
         raise unclear
     return TaskList(itertools.chain(head, rest))
+
+
+def _keys_of_texts(fields: Fields) -> list[str]:
+    """Return the keys that could make a file's only object a task. Any configuration has a description."""
+    return [key for key, value in fields.all if key != "description" and not isinstance(value, list)]
 
 
 def list_under(root: Record, holder: Record, key: str) -> TaskList:
@@ -89,7 +96,7 @@ def _checked(root: Record, chosen: _Candidate, found: list[_Candidate]) -> TaskL
 
 def _has_other_tasks(other: _Candidate) -> bool:
     name = spaced(other.key)
-    if not other.records or says_done(name.split()[0] if name.split() else name):  # as in "completed tasks"
+    if not other.records or _is_finished(other.key):
         return False
     if other.has_tasks_inside:
         return True
@@ -130,7 +137,11 @@ def _keyed(mapping: Record) -> list[Record]:
 def _is_only_list(parent: Record, texts: list[object]) -> bool:
     """Return whether a list has only strings, and nothing beside it could be another list of tasks."""
     has_others = any(isinstance(value, list | Record) and value is not texts for value in parent.values())
-    return not has_others and all(isinstance(each, str) for each in texts)
+    return not has_others and _has_only_texts(texts)
+
+
+def _has_only_texts(value: object) -> bool:
+    return isinstance(value, list) and bool(value) and all(isinstance(each, str) for each in value)
 
 
 def _is_task(record: Record, *, is_listed: bool) -> bool:
@@ -156,6 +167,9 @@ def _holds(parent: Record, tasks: object) -> bool:
 
 
 def _is_remark(key: str, value: object) -> bool:
-    first = value[0] if isinstance(value, list) and value else value
-    is_text = isinstance(first, str) or isinstance(value, Record)
-    return is_text and compact(key) not in _BOOKKEEPING
+    return isinstance(value, str | list | Record) and compact(key) not in _BOOKKEEPING and not _is_finished(key)
+
+
+def _is_finished(key: str) -> bool:
+    """Return whether a list has a name such as "completed tasks"."""
+    return says_done(spaced(key).partition(" ")[0])

@@ -4,8 +4,9 @@ import json
 import re
 from collections.abc import Iterator
 
+from fleettrio.runs.reading.records.fields import Meaning, meaning_of
 from fleettrio.runs.reading.records.record import Record, as_record
-from fleettrio.runs.reading.task_file import TaskFileError
+from fleettrio.runs.reading.task_file import TaskFileError, Unclear
 
 _START = re.compile(r'\s*(?:\{\s*["\'“}]|\[\s*(?:[{"]|\]\s*\Z))')
 _UP_TO_BRACE = re.compile(r'(?:[^"{}]++|"(?:[^"\\]++|\\.)*+")*+[{}]')
@@ -21,7 +22,8 @@ def is_json(source: str) -> bool:
 def read_json(source: str) -> Iterator[Record]:
     """Yield the top-level objects and the elements of top-level arrays. Raises `TaskFileError`."""
     lines = _lines_of_objects(source)
-    decoder = json.JSONDecoder(object_hook=lambda fields: Record(fields, next(lines)), parse_float=str)  # 1.10 is an id
+    # Floats stay text, since 1.10 may be an id.
+    decoder = json.JSONDecoder(object_pairs_hook=lambda pairs: _record(pairs, next(lines)), parse_float=str)
     start, end, line, between = 0, 0, 1, _BETWEEN_VALUES
     while (gap := between.match(source, end)) and (gap.end() < len(source) or gap.lastgroup in ("element", "error")):
         line += source.count("\n", start, gap.end())
@@ -37,6 +39,14 @@ def read_json(source: str) -> Iterator[Record]:
             hint = "correct it, or export the file again"
             raise TaskFileError(getattr(error, "lineno", line), "is not valid JSON", hint) from None
         yield as_record(value, line)
+
+
+def _record(pairs: list[tuple[str, object]], line: int) -> Record:
+    record = Record(dict(pairs), line)
+    for key, value in pairs if len(record) < len(pairs) else ():
+        if value != record[key] and meaning_of(key) not in (Meaning.OTHER, Meaning.DETAILS):
+            raise Unclear(line, f"starts an object that repeats the key {key[:80]!r}", "remove one of them")
+    return record
 
 
 def _lines_of_objects(source: str) -> Iterator[int]:

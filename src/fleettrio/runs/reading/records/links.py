@@ -14,7 +14,7 @@ from fleettrio.runs.reading.records.tasks import Link, Task, normalise, scalar
 from fleettrio.runs.reading.task_file import Unclear
 
 _SEPARATORS = re.compile(r"[,;|\n]")
-_PREFIX = re.compile(r"(?:(?:task|step|phase|issue|story)s?[ _-]?)?#?(?=\d)")
+_PREFIX = re.compile(r"(?:(?:task|step|issue|story)s?[ _-]?)?#?(?=\d)")
 _HARD = re.compile(r"|block.*|depend.*|requir.*|hard|fs|finishtostart|task|issue|prerequisite")
 """The types of a dependency that make a task wait."""
 _SOFT = re.compile(r"relate.*|discoveredfrom|duplicate.*")
@@ -55,7 +55,7 @@ class Index:
         """Return the record with this id or title, or the one that has it as a part."""
         name = _folded(name)
         number = name[prefix.end() :] if (prefix := _PREFIX.match(name)) else name
-        for each in (name, number):
+        for each in (name, number, f"{number}.0"):  # a spreadsheet may write the id 2 as 2.0
             if task := self._by_id.get(each) or self._by_name.get(each):
                 return task
         if re.fullmatch(r"\S+\.\d+", number):  # 3.2 is a subtask of 3
@@ -64,7 +64,8 @@ class Index:
 
     def could_be_id(self, name: str) -> bool:
         """Return whether a name has the form of the file's ids, as that of a record that the export has omitted."""
-        return _shape(name.removeprefix("#")) in self._shapes
+        is_word = not any(map(str.isdecimal, name))  # such as "all", or the name of a library
+        return not is_word and _shape(name.removeprefix("#")) in self._shapes
 
     def targets(self, link: Link, line: int) -> Iterator[Target]:
         """Yield what a link names. Raises `TaskFileError` if it has an unknown shape."""

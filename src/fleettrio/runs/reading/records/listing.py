@@ -3,7 +3,7 @@
 import textwrap
 from collections.abc import Iterator
 
-from fleettrio.runs.reading.graph import Reading, plan_item
+from fleettrio.runs.reading.graph import Reading, plan_item, warning
 from fleettrio.runs.reading.records.arranging import arrange, left_out, with_parents
 from fleettrio.runs.reading.records.doubts import check_names
 from fleettrio.runs.reading.records.fields import Field, Meaning, compact, meaning_of, plain, spaced
@@ -22,6 +22,8 @@ _STATES = (Meaning.STATUS, Meaning.PROGRESS, Meaning.CATEGORY, Meaning.DONE)
 def read_list(source: TaskList, path: str, *, as_list: bool) -> Reading:
     """Return a task for each open record. With `as_list`, they are independent, whatever their fields say."""
     tasks = collect(_task(record, as_list=as_list) for record in restated(source.records))
+    if not as_list and tasks and all(task.item.text.lstrip("#").isdecimal() for task in tasks):
+        raise Unclear(0, "its records have only numbers for titles", "give each task a title")
     if not as_list and not source.is_sequence and any(map(_has_ordered_tasks, tasks)):
         tasks = _opened(tasks)
     has_links = any(task.has_dependencies for task in tasks)
@@ -37,7 +39,14 @@ def read_list(source: TaskList, path: str, *, as_list: bool) -> Reading:
             task.item = _item(task, [remarks, with_parents(task, by_id)], path)
     for task in tasks:
         task.title = task.item.title
-    return Reading("list", [*tasks, *outside], left_out(tasks) + warnings)
+    return Reading("list", [*tasks, *outside], left_out(tasks) + warnings + _without_parents(tasks))
+
+
+def _without_parents(tasks: list[Task]) -> list[str]:
+    """Return a warning about the open subtasks whose parents the export does not name."""
+    subtasks = (task for task in tasks if task.state == "open" and compact(task.kind) == "subtask")
+    orphans = [task.title for task in subtasks if not (task.parents or task.fields.of(Meaning.PARENT))]
+    return warning("these subtasks may run beside their parents, because the file has no field for those:", orphans)
 
 
 def _has_ordered_tasks(group: Task) -> bool:

@@ -3,6 +3,7 @@
 import graphlib
 import itertools
 import re
+from collections import defaultdict
 
 from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.graph import plan_error, warning
@@ -11,8 +12,8 @@ from fleettrio.runs.reading.records.fields import Meaning, compact
 from fleettrio.runs.reading.records.links import Index, unreadable
 from fleettrio.runs.reading.records.record import Record
 from fleettrio.runs.reading.records.states import Progress
-from fleettrio.runs.reading.records.tasks import Link, Task, normalise
-from fleettrio.runs.reading.task_file import TaskFileError
+from fleettrio.runs.reading.records.tasks import IN_TITLE, Link, Task, normalise
+from fleettrio.runs.reading.task_file import TaskFileError, Unclear
 from fleettrio.schema.runs import MAX_TASKS
 
 _NUMBER = re.compile(r"[^\W\d]*[ _#-]?(\d{1,9}(?:\.\d{1,9})*)([a-z]?)\b")
@@ -30,24 +31,40 @@ def follow_links(tasks: list[Task], index: Index) -> list[Task]:
                 # The links of a record that is not sent matter only if it has children to pass them on to.
                 if task.state == "open" or (task.is_group and task.state != "finished"):
                     raise
-        # In an outline, 2.1 is a part of 2.
-        above, _, number = next(iter(task.names.values()), "").rpartition(".")
-        if not task.parents and number.isdecimal() and (parent := index.by_id(above) or index.by_id(f"{above}.0")):
-            task.parents += [parent.id] if parent is not task else []
+        if not task.parents and (parent := _outline_parent(task, index)):
+            task.parents.append(parent.id)
     return [*outside.values()]
 
 
+def _outline_parent(task: Task, index: Index) -> Task | None:
+    """Return the record 2 or 2.0 for the record 2.3. Without a 2.1, that has only been inserted after 2."""
+    above, _, number = next(iter(task.names.values()), "").rpartition(".")
+    if not number.isdecimal() or not index.by_id(f"{above}.1"):
+        return None
+    parent = index.by_id(above) or index.by_id(f"{above}.0")
+    return None if parent is task else parent
+
+
 def _follow(task: Task, link: Link, index: Index, outside: dict[str, Task]) -> None:
-    if link.meaning in (Meaning.SUBTASKS, Meaning.TASKS):
+    if link.meaning in (Meaning.AFTER, Meaning.BEFORE):
+        _follow_dependency(task, link, index, outside)
+    elif link.meaning is Meaning.PARENT:
+        for name, parent, _ in index.targets(link, task.line):
+            # GitLab numbers its epics apart from its issues.
+            needs_group = "epic" in compact(link.key) and name.isdecimal()
+            if parent and parent is not task and (parent.is_group or not needs_group):
+                task.parents.append(parent.id)
+    else:
         for child in index.children(link):
-            child.parents += [task.id] if child is not task else []
-        return
+            if child is not task:
+                child.parents.append(task.id)
+
+
+def _follow_dependency(task: Task, link: Link, index: Index, outside: dict[str, Task]) -> None:
     for name, other, progress in index.targets(link, task.line):
-        if link.meaning is Meaning.PARENT:
-            task.parents += [other.id] if other and other is not task else []
-        elif other is task and not index.by_id(name):  # one of its own parts
+        if other is task and not index.by_id(name):  # one of its own parts
             continue
-        elif other and link.meaning is Meaning.AFTER:
+        if other and link.meaning is Meaning.AFTER:
             task.after.append(other.id)
         elif other:
             other.after.append(task.id)
@@ -101,33 +118,71 @@ def _awaited_by_parts(task: Task, index: Index) -> list[str]:
 def follow_positions(tasks: list[Task], *, is_sequence: bool) -> bool:
     """Put each phase or step after the one before it, and return whether the file has such an order.
 
-    Without positions, the records of a sequence follow each other. Dependencies that lead from one position to another
-    are the whole order.
+    Without positions, the records of a sequence follow each other. Raises `Unclear`.
     """
-    parents = {name for task in tasks for name in task.parents}
-    leaves = [task for task in tasks if not (task.is_group or task.id in parents)]
     _inherit_positions(tasks)
-    positions = {task.id: tuple(task.position.values()) for task in tasks}
-    has_positions = len({positions[task.id] for task in tasks} - {()}) > 1
+    parents = {name for task in tasks if task.state != "finished" for name in task.parents}
+    leaves = [task for task in tasks if not (task.is_group or task.id in parents)]
+    has_positions = len({tuple(task.position.values()) for task in tasks} - {()}) > 1
+    if is_sequence and not all(task.position for task in leaves):
+        has_positions = False
     if not has_positions and not is_sequence:
         return False
-    if not has_positions:
-        positions = {task.id: (str(n),) for n, task in enumerate(tasks)}
-    if any(positions.get(name, positions[task.id]) != positions[task.id] for task in tasks for name in task.after):
-        return True
-    levels = _levels(tasks, leaves) if has_positions else [leaves]
-    if is_sequence and not any(task.after for task in leaves):
+    is_declared = any(task.after for task in tasks)
+    try:
+        levels = _levels(tasks, leaves) if has_positions else [[task] for task in leaves]
+    except Unclear:
+        if _links_positions(tasks):
+            return True
+        raise
+    if is_sequence and not is_declared:
         levels = [[task] for level in levels for task in level]
+    places = {task.id: n for n, level in enumerate(levels) for task in level}
+    edges = [(name, task.id) for task in leaves for name in task.after]
+    spans = [places[later] - places[earlier] for earlier, later in edges if earlier in places and later in places]
+    if any(span < 0 for span in spans):  # the dependencies contradict the positions
+        return True
+    # Where dependencies lead from one position to another, they are complete for each record that has their field.
+    is_linked = any(spans)
+    declared = {task.id for task in leaves if is_linked and task.fields.of(Meaning.AFTER, Meaning.BEFORE)}
+    _chain(levels, _closing_parents(tasks, levels), declared)
+    return True
+
+
+def _links_positions(tasks: list[Task]) -> bool:
+    """Return whether a dependency leads from one position to another."""
+    positions = {task.id: task.position for task in tasks if task.position}
+    edges = ((task.position, positions.get(name)) for task in tasks for name in task.after)
+    return any(later and earlier and later != earlier for later, earlier in edges)
+
+
+def _closing_parents(tasks: list[Task], levels: list[list[Task]]) -> dict[int, list[Task]]:
+    """Return the parents that are work themselves, by the level of their last descendant, whom they follow."""
+    last = {task.id: n for n, level in enumerate(levels) for task in level}
+    parents = {name for task in tasks if task.state != "finished" for name in task.parents}
+    closing = defaultdict[int, list[Task]](list)
+    for task in reversed(parents_first({task.id: task for task in tasks if task.state != "finished"})):
+        if task.id not in last:
+            continue
+        for name in task.parents:
+            last[name] = max(last.get(name, 0), last[task.id])
+        if task.id in parents and not task.is_group:
+            closing[last[task.id]].append(task)
+    return closing
+
+
+def _chain(levels: list[list[Task]], closing: dict[int, list[Task]], declared: set[str]) -> None:
+    """Put the open tasks of each level after the level before, except those that have `declared` their order."""
     unfinished: list[str] = []
     finished: list[str] = []
-    for level in levels:
+    for n, level in enumerate(levels):
         for task in level:
-            if task.state == "open":
+            if task.state == "open" and task.id not in declared:
                 task.after += unfinished + finished
         # One past the limit is enough for the refusal, and keeps the work linear.
-        unfinished = [task.id for task in level if task.state != "finished"][: MAX_TASKS + 1] or unfinished
-        finished = [task.id for task in level if task.state == "finished"][: MAX_TASKS + 1]
-    return True
+        ended = [*level, *closing.get(n, ())]
+        unfinished = [task.id for task in ended if task.state != "finished"][: MAX_TASKS + 1] or unfinished
+        finished = [task.id for task in ended if task.state == "finished"][: MAX_TASKS + 1]
 
 
 def _inherit_positions(tasks: list[Task]) -> None:
@@ -142,13 +197,18 @@ def _levels(tasks: list[Task], leaves: list[Task]) -> list[list[Task]]:
     """Return the records of each position, in order. Raises `Unclear`."""
     keys = [*dict.fromkeys(key for task in tasks for key in task.position)]
     by_id = {task.id: task for task in tasks}
+    placed = [task for task in leaves if task.position]
+    # Some issues of a backlog may be called "Phase 1" and "Phase 2", and the others have nothing to do with them. But a
+    # group of that name that has no children is the heading of the rows below it.
+    parents = {name for task in tasks for name in task.parents}
+    has_headings = any(task.is_group and task.position and task.id not in parents for task in tasks)
+    is_partial = keys == [IN_TITLE] and not has_headings
     for task in leaves:
-        if task.state == "open" and not task.position:
-            raise unreadable(task.line, keys[0], "no position, unlike that of other records")
+        if task.state == "open" and not task.position and not is_partial:
+            raise unreadable(task.line, keys[0], "no phase or step, unlike that of other records")
         for parent in (by_id[name] for name in task.parents if name in by_id):
             if not parent.position.items() <= task.position.items():
                 raise unreadable(task.line, keys[0], "another position than its parent's")
-    placed = [task for task in leaves if task.position]
     ranks = {key: _ranks(placed, key) for key in keys}
 
     def place(task: Task) -> list[tuple[int, ...]]:

@@ -1,6 +1,7 @@
 """Read whether a record is open, finished or left for later. A word that is not listed here is never guessed."""
 
 import re
+import unicodedata
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -86,27 +87,43 @@ def has_state(fields: Fields) -> bool:
 
 def read_status(fields: Fields, title: str) -> Status:
     """Return what all of a record's fields say about its state."""
-    stated = [Status(progress_of(word), each.key, word) for each in fields.of(Meaning.STATUS) if (word := each.label)]
-    stated += [_measured(field) for field in fields.of(Meaning.PROGRESS) if field.label]
-    if all(status.progress is Progress.UNKNOWN for status in stated):
-        stated += [Status(progress_of(each.label), each.key, each.label) for each in fields.of(Meaning.CATEGORY)]
+    stated = _statuses(fields)
     is_open = any(status.progress is Progress.OPEN for status in stated)
+    stated += _flags(fields, is_open=is_open)
+    if not is_open:
+        columns = map(_worded, fields.of(Meaning.COLUMN, Meaning.POSITION))
+        stated += [each for each in columns if says_done(each.word) or each.progress is Progress.DEFERRED]
+    if not stated and _TICKED_TITLE.match(title):
+        return Status(Progress.FINISHED)
+    return min(stated, key=lambda status: status.progress.value, default=Status(Progress.OPEN))
+
+
+def _statuses(fields: Fields) -> list[Status]:
+    stated = [_worded(field) for field in fields.of(Meaning.STATUS) if field.label]
+    if all(status.progress is Progress.UNKNOWN for status in stated):
+        stated += [_worded(field) for field in fields.of(Meaning.CATEGORY) if field.label]
+    measured = [_measured(field) for field in fields.of(Meaning.PROGRESS) if field.label]
+    # Beside a status, a percentage is often one of the time spent, and does not explain an unknown word.
+    return stated + [each for each in measured if not stated or each.progress is Progress.FINISHED]
+
+
+def _flags(fields: Fields, *, is_open: bool) -> list[Status]:
+    stated = []
     for field in fields.of(Meaning.DONE):
         is_date = bool(_DATE.match(field.label))
         if is_date and is_open:  # it was opened again
             continue
         if is_date or _TICK.fullmatch(field.label):
             stated.append(Status(Progress.FINISHED, field.key, field.label))
-        elif (progress := progress_of(field.label)) is not Progress.OPEN:
-            stated.append(Status(progress, field.key, field.label))
+        elif progress_of(field.label) is not Progress.OPEN:
+            stated.append(_worded(field))
     for meaning, progress in ((Meaning.DEFERRED, Progress.DEFERRED), (Meaning.BLOCKED, Progress.BLOCKED)):
         stated += [Status(progress, each.key, each.key) for each in fields.of(meaning) if _TICK.fullmatch(each.label)]
-    if not is_open:
-        columns = (each for each in fields.of(Meaning.COLUMN, Meaning.POSITION) if says_done(each.label))
-        stated += [Status(Progress.FINISHED, each.key, each.label) for each in columns]
-    if not stated and _TICKED_TITLE.match(title):
-        return Status(Progress.FINISHED)
-    return min(stated, key=lambda status: status.progress.value, default=Status(Progress.OPEN))
+    return stated
+
+
+def _worded(field: Field) -> Status:
+    return Status(progress_of(field.label), field.key, field.label)
 
 
 def unknown_status(status: Status, line: int) -> TaskFileError:
@@ -118,7 +135,7 @@ def unknown_status(status: Status, line: int) -> TaskFileError:
 def _measured(field: Field) -> Status:
     percent = _PERCENT.fullmatch(field.label)
     if not percent:
-        return Status(progress_of(field.label), field.key, field.label)
+        return _worded(field)
     may_be_fraction = field.label in ("1", "1.0")
     return Status(Progress.UNKNOWN if may_be_fraction else _by_percent(percent[1]), field.key, field.label)
 
@@ -129,4 +146,5 @@ def _by_percent(number: str) -> Progress:
 
 def _letters(word: str) -> str:
     """Return a status without its case, separators and decoration, or its symbol if it has only that."""
-    return re.sub(r"[\W_]", "", _ORDINAL_OR_DATE.sub("", word).lower()) or word.strip("\ufe0f")
+    text = _ORDINAL_OR_DATE.sub("", unicodedata.normalize("NFKC", word))
+    return re.sub(r"[\W_]", "", text.lower()) or word.strip("\ufe0f")

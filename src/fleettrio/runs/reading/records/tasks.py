@@ -12,6 +12,8 @@ from fleettrio.runs.reading.records.record import Record, as_record
 from fleettrio.runs.reading.records.states import Progress, Status, has_state, read_status, unknown_status
 from fleettrio.runs.reading.task_file import Item
 
+IN_TITLE = "title"
+"""The key of a position that no field of its own states, as in "Step 2: Add the page"."""
 _GROUPS = ("epic", "initiative", "molecule")
 """The kinds of records that only stand for others."""
 _GROUPS_IF_PARENTS = ("feature", "milestone", "phase", "theme", "section", "project", "summary")
@@ -38,7 +40,7 @@ class Task(Entry):
     names: dict[str, str]
     """Its ids, by the compact names of their fields."""
     position: dict[str, str]
-    """Its phase, step and the like, by the names of their fields."""
+    """Its phase, step and the like, by the compact names of their fields."""
     links: list[Link]
     parts: list[Task]
     """The records inside it, which its agent does too."""
@@ -159,9 +161,8 @@ def _state(progress: Progress, *, has_blockers: bool, is_group: bool) -> State:
 
 
 def _position(fields: Fields, title: str, own_id: str) -> dict[str, str]:
-    found = {
-        each.key: scalar(each.value) or each.label for each in fields.of(Meaning.POSITION) if is_filled(each.value)
-    }
+    filled = (each for each in fields.of(Meaning.POSITION) if is_filled(each.value))
+    found = {compact(each.key): scalar(each.value) or each.label for each in filled}
     if not found and (numbered := _NUMBERED.match(title) or _NUMBERED.fullmatch(own_id)):
-        return {"title or id": numbered[0]}
+        return {IN_TITLE: numbered[0]}
     return found

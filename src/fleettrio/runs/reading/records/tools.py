@@ -4,7 +4,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from fleettrio.runs.reading.records.fields import Meaning, meaning_of, plain, unwrapped
+from fleettrio.runs.reading.records.fields import Fields, plain, unwrapped
 from fleettrio.runs.reading.records.record import Record
 from fleettrio.runs.reading.records.tasks import scalar
 
@@ -40,7 +40,7 @@ def restated(records: Iterable[Record]) -> Iterator[Record]:
 
 def _with_links(record: Record) -> Record:
     """Return a record with its typed links as fields, and with the category of its status."""
-    fields = inner if isinstance(inner := record.get("fields") or record.get("node"), Record) else record
+    fields = dict(Fields(record).all)
     added = defaultdict[str, list[object]](list)
     for link in _objects(fields.get("issuelinks")):  # Jira
         side = "inward" if "inwardIssue" in link else "outward"
@@ -54,7 +54,7 @@ def _with_links(record: Record) -> Record:
     for link in _objects(fields.get("inverseRelations")):
         if link.get("type") == "blocks" and "issue" in link:
             added["blocked by"].append(link["issue"])
-    known: dict[str, object] = {key: value for key, value in added.items() if meaning_of(key) is not Meaning.OTHER}
+    known: dict[str, object] = {**added}
     if isinstance(status := fields.get("status") or fields.get("state"), Record):
         category = status.get("statusCategory") or status.get("type")
         if word := scalar(category.get("key") if isinstance(category, Record) else category):

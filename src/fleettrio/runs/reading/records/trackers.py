@@ -137,6 +137,7 @@ def _bead(record: Record) -> Task:
         common["status"] = "closed"
     task = normalise(Record(common, record.line), has_blockers="dependencies" in typed)
     task.record = record
+    task.id = record.text("id")
     task.is_group_if_parent = False  # a feature is work like any other
     task.after = _linked(record, "blocks")
     task.parents = _linked(record, "parent-child")

@@ -8,7 +8,7 @@ lazy import yaml
 from fleettrio.runs.reading.records.record import Record, as_record
 from fleettrio.runs.reading.task_file import Unclear
 
-_START = re.compile(r"(?:(?:[ \t]*#.*|[ \t]*|%YAML.*|--- *)\n)*+ *(?:- +)?[a-z_][\w-]*:\s")
+_START = re.compile(r"(?:(?:[ \t]*#.*|[ \t]*|%YAML.*|--- *)\n)*+ *(?:- +(?:[a-z_][\w-]*|I[Dd]|Title|Name)|\w[\w-]*):\s")
 _CONSTANTS = {"": None, "~": None, "null": None, "true": True, "false": False}
 """All other scalars stay text, so that the id 1.10 and the title "No" remain what they are."""
 _MAX_DEPTH = 64
@@ -17,7 +17,7 @@ _MAX_REPEATED = 2**20
 
 
 def may_be_yaml(source: str) -> bool:
-    """Return whether a text starts with a key in lower case, or with a list item that has one."""
+    """Return whether a text starts with a key, or with a list item whose key is unlike a label such as `Task:`."""
     return bool(_START.match(source))
 
 
