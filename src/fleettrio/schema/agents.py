@@ -76,6 +76,8 @@ class Attached(msgspec.Struct):
     """False if the agent already existed."""
     found: str = ""
     """Describes the program detected in the pane and whether it is ready for a message. Empty without a pane."""
+    harness: str = ""
+    """The harness that was given, or detected in the pane."""
 
 
 class Detach(msgspec.Struct, forbid_unknown_fields=True):

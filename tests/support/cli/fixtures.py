@@ -7,6 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from fleettrio.integrations.harnesses import integration_of
+from fleettrio.integrations.setup.changes import harnesses_with_setup
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
 
 
@@ -21,7 +23,12 @@ def home(monkeypatch: pytest.MonkeyPatch) -> Iterator[pathlib.Path]:
 
 @pytest.fixture
 def folder(home: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Path:
-    """Point `HOME` at an empty directory."""
+    """Point `HOME` at an empty directory. `setup` asks a client for its version, so fakes hide the real ones."""
+    (clients := home / "clients").mkdir()
+    for harness in harnesses_with_setup():
+        (clients / harness).write_text(f"#!/bin/sh\necho {integration_of(harness).requirements.version}\n")
+        (clients / harness).chmod(0o755)
+    monkeypatch.setenv("PATH", str(clients), prepend=":")
     user_home = home / "ann"
     user_home.mkdir()
     monkeypatch.setenv("HOME", str(user_home))

@@ -17,7 +17,8 @@ from fleettrio.boundary.kernel import REMEDY, describe_unenforced, host_abi, mis
 from fleettrio.cli.admin.config import broker_config_problems
 from fleettrio.cli.admin.managed_checks import check_managed_broker
 from fleettrio.cli.admin.service_checks import check_logout
-from fleettrio.cli.admin.setup import display_path, version_warnings
+from fleettrio.cli.admin.setup import display_path
+from fleettrio.cli.common.client_versions import version_warnings
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.store_support import require_store_support

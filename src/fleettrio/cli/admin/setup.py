@@ -2,18 +2,16 @@
 
 import difflib
 import os
-import shutil
 import sys
-from collections.abc import Mapping
 from pathlib import Path
 
 import click
 
+from fleettrio.cli.common.client_versions import version_warnings
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, note, warn
 from fleettrio.config.paths import resolve_paths
-from fleettrio.integrations.harnesses import HARNESSES, integration_of
-from fleettrio.integrations.harnesses.versions import ask_version
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.integrations.setup.changes import Change, Setup, harnesses_with_setup, require_writable
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.transports.text.sanitise import clean
@@ -64,13 +62,6 @@ def _set_up(installer: Setup, *, yes: bool, dry_run: bool) -> int:
     echo(installer.plan.advice, indent="  ")
     echo(f"to undo: fleettrio setup {installer.harness} --undo", indent="  ")
     return 0
-
-
-def version_warnings(harness: str, env: Mapping[str, str]) -> list[str]:
-    """Check the version of a harness, if it is installed. Raises `ConfigError` if that is not supported."""
-    if not (program := shutil.which(harness, path=env.get("PATH"))):
-        return []
-    return integration_of(harness).requirements.check_version(harness, ask_version(harness, [program], env, Path()))
 
 
 def _undo(installer: Setup, *, yes: bool, dry_run: bool) -> int:

@@ -15,8 +15,11 @@ from fleettrio.cli.common.options import json_option, not_blank
 from fleettrio.cli.common.output import echo, note, print_json, warn
 from fleettrio.cli.common.paths import expand_home, reportable_directory
 from fleettrio.config.paths import resolve_paths
+from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses import HARNESSES
 from fleettrio.schema import Attach, Attached, Detach, Done, Empty, Fleet, Token
 from fleettrio.transports.text.sanitise import one_line
+lazy from fleettrio.cli.common.client_versions import version_warnings
 
 HERE = "(here)"
 _PANE = re.compile(r"([^:\s]+:)?%\d+")
@@ -150,8 +153,20 @@ def attach(
     again = "" if attached.is_new else " again, with its previous id and inbox"
     if attached.found and not as_json:
         note(one_line(f"found: {attached.found}", 600))
+    if attached.harness in HARNESSES:
+        _warn_of_version(attached.harness)
     advice = "its command gets this token automatically" if command else "run the line above in its shell"
     return _print_token(attached, f"is attached{again}; {advice}", as_json=as_json)
+
+
+def _warn_of_version(harness: str) -> None:
+    """Only warn, because the agent may run another installation than the one on this PATH."""
+    try:
+        warnings = version_warnings(harness, os.environ)
+    except ConfigError as error:
+        warnings = [f"{error}; {error.hint}"]
+    for warning in warnings:
+        warn(warning)
 
 
 def _resolve_pane(pane: str, *, here: bool) -> str:

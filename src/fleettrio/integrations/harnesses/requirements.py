@@ -40,9 +40,9 @@ class Setting(msgspec.Struct, frozen=True):
 class Requirements(msgspec.Struct, frozen=True, kw_only=True):
     """What a client needs in order to run the integration."""
 
-    package: str = ""
+    package: str
     """Its npm package."""
-    version: str = ""
+    version: str
     """The oldest version that is supported."""
     newest_major: int = 0
     """The newest major version that has been tested, if it is later than that of `version`."""
@@ -57,8 +57,6 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
 
     def check_version(self, client: str, found: str) -> list[str]:
         """Return a warning if the version that was `found` is no number. Raise `ConfigError` if it is not supported."""
-        if not self.version:
-            return []
         major = max(self.newest_major, int(self.version.partition(".")[0]))
         supported = f"fleettrio supports {self.version} to {major}.x"
         install = f"`npm install -g {self.package}@{major}`"

@@ -32,6 +32,16 @@ def test_attach_prints_token_export(cli: Cli, daemon: FakeDaemon) -> None:
     assert cli("attach", "--json").decoded(schema.Attached) == ATTACHED
 
 
+@pytest.mark.parametrize(("version", "warns"), [("2.1.361", False), ("3.0.0", True)])
+def test_attach_warns_of_a_client_of_an_untested_version(cli, daemon, tmp_path, monkeypatch, version, warns):
+    (tmp_path / "claude").write_text(f"#!/bin/sh\necho {version}\n")
+    (tmp_path / "claude").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    daemon.answers["attach"] = schema.Attached("gid", "worker", "alpha", "token", True, harness="claude")
+    result = cli("attach", "--pane", "mine:%3")
+    assert (result.code, f"claude {version}" in result.err) == (0, warns)
+
+
 def test_attach_passes_all_options(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["attach"] = ATTACHED
     args = "--name w --role lead --takes push --pane mine:%3 --harness script --group a --group b --pid 77 --take"

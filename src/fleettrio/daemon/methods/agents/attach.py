@@ -92,9 +92,8 @@ class AttachMethods:
         self._environments.save(entity.gid, params.env or b"")
         await self._register(entity, existing)
         await announce_worktree(entity.gid, self._executor)
-        return schema.Attached(
-            entity.gid, name, self._gateway.settings.me.host, token, existing is None, location.description
-        )
+        host = self._gateway.settings.me.host
+        return schema.Attached(entity.gid, name, host, token, existing is None, location.description, params.harness)
 
     async def detach(self, params: schema.Detach, _caller: Caller, connection: Connection) -> schema.Done:
         entity = self._named(params.name)
