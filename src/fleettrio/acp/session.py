@@ -12,13 +12,20 @@ from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.acp.clients import EXTENSIONS, SESSION_EXTENSIONS, check_version, is_ordered
 from fleettrio.integrations.acp.command import AcpCommand
-from fleettrio.integrations.acp.errors import AUTH_REQUIRED, FINAL_CODES, UNAVAILABLE_CODES, outage_of
+from fleettrio.integrations.acp.errors import (
+    AUTH_REQUIRED,
+    FINAL_CODES,
+    UNAVAILABLE_CODES,
+    is_still_starting,
+    outage_of,
+)
 from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, mcp_command
 
 VERSION = 1
 INITIALISE_S, SESSION_S = 120.0, 300.0
 RETRY_DELAYS_S = (1.0, 2.0, 4.0)
 """The pauses between attempts to restore a conversation. Some programs report a missing one as an internal error."""
+_STARTING_POLL_S = 1.0
 LOG_IN = "the program is not logged in; log in with its own command"
 _NOT_ACP = "check that the command has the option that selects ACP, such as --acp"
 _CAPABILITIES = {"session": {"notices": {}}, "_meta": EXTENSIONS}
@@ -123,14 +130,24 @@ async def _open(agent: Connection, hello: Json, saved: str) -> tuple[Json, str]:
         await trio.sleep(delay_s if methods else 0)
         for method in methods:
             try:
-                return await agent.call(method, sessionId=saved, **setup) | {"sessionId": saved}, ""
+                return await _call_once_started(agent, method, sessionId=saved, **setup) | {"sessionId": saved}, ""
             except AgentError as error:  # a missing login fails `session/new` too, so the saved session is kept
                 errors[method], problem = error, str(error)
         methods = [method for method in methods if errors[method].fields.get("code") not in FINAL_CODES]
     for last in errors.values():
         if last.fields.get("code") in UNAVAILABLE_CODES:  # the conversation is not at fault, so wait for the outage
             raise last
-    return await agent.call("session/new", **setup), problem
+    return await _call_once_started(agent, "session/new", **setup), problem
+
+
+async def _call_once_started(agent: Connection, method: str, **params: object) -> Json:
+    while True:
+        try:
+            return await agent.call(method, **params)
+        except AgentError as error:
+            if not is_still_starting(error.fields):
+                raise
+        await trio.sleep(_STARTING_POLL_S)
 
 
 async def _check_login(agent: Connection, hello: Json) -> None:

@@ -1,6 +1,7 @@
 """A conversation is given up only if the program cannot restore it, and not for a passing error."""
 
 import pytest
+import trio
 
 from fleettrio.acp.connection import AgentError, Failure
 from fleettrio.acp.session import RETRY_DELAYS_S, open_session
@@ -46,6 +47,17 @@ class Program:
 async def test_only_an_error_that_may_pass_is_retried(autojump_clock, codes, loads, session):
     opened = await (program := Program(*codes)).open()
     assert (program.calls.count("load"), opened.id, bool(opened.not_restored)) == (loads, session, session == "new")
+
+
+@pytest.mark.parametrize("saved", ["saved", ""])
+async def test_a_program_that_is_still_starting_gets_its_time(autojump_clock, saved):
+    class Slow(Program):
+        async def call(self, method, **params):
+            if method != "initialize" and trio.current_time() < 60:
+                raise AgentError({"code": INTERNAL, "data": {"errorName": "ServiceUnavailableError"}})
+            return await super().call(method, **params)
+
+    assert (await open_session(Slow(), AcpCommand(argv=("program",)), saved)).id == (saved or "new")
 
 
 async def test_each_method_is_retried_by_its_own_error(autojump_clock):

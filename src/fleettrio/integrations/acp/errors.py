@@ -41,6 +41,11 @@ def outage_of(error: Mapping[str, Any], text: str, quota_ms: int = 0) -> Outage 
     return classify(text, code=code, status=status, until_ms=until_ms or (quota_ms if is_limit else 0))
 
 
+def is_still_starting(error: Mapping[str, Any]) -> bool:
+    """Return whether opencode has refused a request because its plugins took over 5 s to load, as on a busy host."""
+    return error.get("data") == {"errorName": "ServiceUnavailableError"}
+
+
 def quota_reset_ms(status: Mapping[str, Any]) -> int:
     """Return the earliest time at which an exhausted pool of a `quota/status_update` is usable again, or 0."""
     resets = []
