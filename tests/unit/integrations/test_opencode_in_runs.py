@@ -83,15 +83,16 @@ FIRST = {"model": "a/b", "providers": {"a": {"settings": {"baseURL": "http://127
 @pytest.mark.parametrize(
     ("file", "content", "is_ignored"),
     [
-        (PROJECT, FIRST | {"mcp": {}}, False),
+        (PROJECT, {"providers": FIRST["providers"], "mcp": {}}, False),
         (PROJECT, FIRST | {"model": "opencode/free"}, True),
-        (PROJECT, {"model": "a/b"}, True),
+        (PROJECT, {}, True),
         (f"{CHECKOUT}/.opencode/opencode.jsonc", {"provider": {"a": {"api": "http://127.0.0.1:2"}}}, True),
         (f"{CHECKOUT}/opencode.jsonc", '{"providers": {"a": {"settings": {"timeout": {env:N}}}}}', True),
     ],
 )
 def test_a_project_whose_providers_an_agent_has_changed_counts_as_it_was(tmp_path, file, content, is_ignored):
-    write(tmp_path / PROJECT, FIRST)
+    write(tmp_path / "opencode.json", {"model": FIRST["model"], "providers": {"a": {}}})
+    write(tmp_path / PROJECT, {"providers": FIRST["providers"]})
     session = session_in(tmp_path)
     assert NO_PROJECT_VARIABLE not in run_variables(session)
 

@@ -87,7 +87,8 @@ def _replacement(session: Unattended) -> Settings | None:
     if first.guarded == _current(session).guarded:
         return None
     given = given_settings(session.env)
-    earlier = {key: value for key, value in first.settings.items() if key not in given}
+    above = read_files(project_files(session.env, session.run_folder))  # it ignores those in the home folder too
+    earlier = {key: value for key, value in merged([above, first.settings]).items() if key not in given}
     folders = (folder for folder in (session.cwd, *session.cwd.parents) if folder.is_relative_to(session.worktree))
     return merged([earlier, {"instructions": [str(folder / "AGENTS.md") for folder in folders]}])
 
