@@ -121,6 +121,7 @@ def test_a_stated_order_is_kept(text):
         ("ID,Title,Phase,Needs\n1,A,1,\n2,B,1,1\n3,C,2,", {"A": [], "B": [1], "C": [1, 2]}),
         ("ID,Title,Phase,Needs\n1,A,1,\n2,B,1,\n3,C,2,1", {"A": [], "B": [], "C": [1]}),
         ("ID,Title,Phase,Needs\n1,A,1,2\n2,B,2,", {"B": [], "A": [1]}),
+        ("Title,Phase,Needs\nA,1,\nB,1,\nC,2,Phase 1\nD,2,A", {"A": [], "B": [], "C": [1, 2], "D": [1]}),
         ("Title,Step,Status\nA,1,\nB,2,Done\nC,3,", {"A": [], "C": [1]}),
         ("Title,Phase,Parent\nA,1,\nB,1,A\nC,2,", {"B": [], "A": [1], "C": [1, 2]}),
         ("ID,Title,Parent,Needs\n1,A,,\n2,B,1,1\n3,C,1,", {"A": [], "B": [1], "C": [1]}),
@@ -164,6 +165,7 @@ def test_tasks_that_declare_their_order_are_taken_out_of_their_groups():
     [
         "Title,Type,State,Parent\nShop,Feature,New,\nTable,Task,New,Shop\nPage,Task,New,Shop",
         "Title,Work Item Type\nShop,Epic\nTable,Task\nPage,Feature",
+        'Title,Labels,Parent\nShop,"epic,web",\nTable,web,Shop\nPage,,Shop',
         "External ID,Type,Summary,Parent External ID\nF1,Feature,Shop,\nS1,Story,Table,F1\nS2,Story,Page,F1",
         "Work Item Type,Title 1,Title 2\nFeature,Shop,\nTask,,Table\nTask,,Page",
     ],
@@ -179,6 +181,11 @@ def test_the_children_of_a_deferred_record_are_left_out():
     assert ([*order(found)], len(found.warnings)) == (["Table"], 2)
 
 
+def test_one_record_is_not_split_into_its_checks():
+    text = under("verification_steps", {"description": "Open it"}, {"description": "Buy"}, title="Page")
+    assert order(read(text)) == {"Page": []}
+
+
 def test_a_subtask_without_a_field_for_its_parent_is_named():
     assert "Table" in read("Summary,Issue Type\nPage,Story\nTable,Sub-task").warnings[0]
 
@@ -190,6 +197,7 @@ def test_a_subtask_without_a_field_for_its_parent_is_named():
         ("Area,Description\nTax,It rounds", "column of titles"),
         ("Title,Estado\nA,Pendiente\nB,Listo", "'Estado'"),
         ("Title,Result\nA,\nB,Fixed", "'Result'"),
+        ("Title,Shipped\nA,no\nB,yes", "'Shipped'"),
         ("Title,Dev status\nA,\nB,Baked", "'Dev status'"),
         ("Title,Phase\nA,1\nB,2\nC,", "'phase'"),
         ("Title,Phase\nA,Core\nB,Screens\nC,Core", "'phase'"),
@@ -205,6 +213,8 @@ def test_a_subtask_without_a_field_for_its_parent_is_named():
         (under("tasks", *pair(), completed=["t-1"]), "'completed'"),
         (under("tasks", {"title": "A", "status": "open"}, bugs=[{"title": "B"}]), "'bugs'"),
         (json.dumps({"one": phase("A", {"title": "a"}), "two": phase("B", {"title": "b"})}), "'two'"),
+        (under("completed", *pair(), pending=["Report"]), "not one list"),
+        (under("risks", *pair()), "not one list"),
         (under("tasks", {"issue": 1}, {"issue": 2}), "numbers"),
         ('{"tasks": [{"title": "A"}], "tasks": [{"title": "B"}]}', "'tasks'"),
     ],
@@ -215,8 +225,10 @@ def test_what_may_hide_an_order_or_a_state_is_one_document(text, cause):
     assert cause in found.reason
 
 
-@pytest.mark.parametrize("state", [{"status": 2}, {"progress": 1}, {"done": "It listens on port 3000"}])
-def test_a_number_or_a_sentence_is_no_state(state):
+@pytest.mark.parametrize(
+    "state", [{"status": 2}, {"status": "N/A"}, {"progress": 1}, {"done": "It listens on port 3000"}]
+)
+def test_a_value_with_several_meanings_is_no_state(state):
     with pytest.raises(TaskFileError, match="no known state"):
         read(array(*pair(first=state)))
 

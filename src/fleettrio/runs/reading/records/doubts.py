@@ -119,10 +119,13 @@ def _may_be_state(field: Field) -> bool:
         return any(_may_be_state(Field(field.key, each)) for each in value)
     if isinstance(value, Record):
         return any(_may_be_state(Field(*each)) for each in value.items())
+    if not is_filled(value):
+        return False
+    # The name may say it, as in "shipped": true.
+    if says_done(name) or says_done(field.text) or _FOREIGN_DONE.fullmatch(field.text.lower()):
+        return True
     is_word = len(field.text.split()) <= 3
     is_named = _STATE.search(name) or meaning_of(field.key) in _STATES
-    if says_done(field.text) or _FOREIGN_DONE.fullmatch(field.text.lower()):
-        return True
     return bool(is_named and is_word and progress_of(field.text) is not Progress.OPEN)
 
 
@@ -170,9 +173,8 @@ def _words(value: object) -> Iterator[str]:
     if isinstance(value, Record):
         yield from value
         # A phase's own id is no reference to a task.
-        yield from _words(
-            [each for key, each in value.items() if meaning_of(key) not in (Meaning.ID, Meaning.POSITION)]
-        )
+        own = (Meaning.ID, Meaning.POSITION)
+        yield from _words([each for key, each in value.items() if meaning_of(key) not in own])
     elif isinstance(value, list):
         for each in value:
             yield from _words(each)

@@ -12,16 +12,21 @@ from fleettrio.runs.reading.records.states import has_state, says_done
 from fleettrio.runs.reading.records.tasks import task_fields
 from fleettrio.runs.reading.task_file import Unclear
 
-_SEQUENCE = re.compile(r"(?:\w+ )?(?:steps|phases|stages|waves|milestones|sprints)|plan|sequence")
+_SEQUENCE = re.compile(
+    r"(?:(?:implementation|execution|development|migration|project|build|plan) )?"
+    r"(?:steps|phases|stages|waves|milestones|sprints|plan|sequence)"
+)
 """The names of lists whose elements follow each other."""
 _TASKS = re.compile(r"tasks|todos|issues|items|cards|tickets|stories|user stories|work items|backlog")
 _ENVELOPE = re.compile(r"data|results|records|nodes|edges|value")
 _NO_TASKS = re.compile(
     r"(?:\w+ )?(?:milestones|phases|stages|waves|sprints|epics|projects|sections|lists|columns|labels|members|agents"
-    r"|risks|decisions|assumptions|constraints|questions|notes|references|sources|links|goals|criteria|history|log)"
+    r"|risks|risk register|decisions|assumptions|constraints|questions|notes|references|sources|links|goals|metrics"
+    r"|criteria|history|log)"
 )
 """The lists that describe the tasks beside them."""
-_BOOKKEEPING = ("format", "pageinfo", "metadata", "meta", "schema", "names", "expand", "prefs", "limits", "labelnames")
+_BOOKKEEPING = re.compile(r"format|branch(?:name)?|pageinfo|meta(?:data)?|schema|names|expand")
+"""What an agent does not need. Its branch is not its choice."""
 
 
 class TaskList(NamedTuple):
@@ -66,7 +71,7 @@ def find_list(head: list[Record], rest: Iterator[Record]) -> TaskList:
             if chosen and (chosen.records or not is_titled):
                 return _checked(head[0], chosen, found)
         is_one_task = is_titled or (not found and is_task(_keys_of_texts(fields)))
-        if len(found) == 1 and not is_one_task:
+        if len(found) == 1 and not is_one_task and _may_be_work(found[0].key):
             return _checked(head[0], found[0], found)
         if not is_one_task:
             raise unclear
@@ -166,8 +171,13 @@ def _holds(parent: Record, tasks: object) -> bool:
     return any(value is tasks or (isinstance(value, Record) and _holds(value, tasks)) for value in parent.values())
 
 
+def _may_be_work(key: str) -> bool:
+    """Return whether a file's only list may be its tasks. Epics are, if nothing else is."""
+    return key == "epics" or not (_is_finished(key) or _NO_TASKS.fullmatch(spaced(key)))
+
+
 def _is_remark(key: str, value: object) -> bool:
-    return isinstance(value, str | list | Record) and compact(key) not in _BOOKKEEPING and not _is_finished(key)
+    return isinstance(value, str | list | Record) and not _BOOKKEEPING.fullmatch(compact(key)) and not _is_finished(key)
 
 
 def _is_finished(key: str) -> bool:

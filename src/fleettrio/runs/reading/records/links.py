@@ -12,6 +12,7 @@ from fleettrio.runs.reading.records.record import Record
 from fleettrio.runs.reading.records.states import Progress
 from fleettrio.runs.reading.records.tasks import Link, Task, normalise, scalar
 from fleettrio.runs.reading.task_file import Unclear
+from fleettrio.schema.runs import MAX_TASKS
 
 _SEPARATORS = re.compile(r"[,;|\n]")
 _PREFIX = re.compile(r"(?:(?:task|step|issue|story)s?[ _-]?)?#?(?=\d)")
@@ -42,11 +43,20 @@ class Index:
         self._by_id: dict[str, Task] = {}
         for (_, name), task in sorted(self._by_field.items(), key=lambda item: rank_of(item[0][0])):
             self._by_id.setdefault(_folded(name), task)
+        self._by_position = defaultdict[str, list[Task]](list)
+        for task in tasks:
+            for key, value in task.position.items():
+                # A bare number may as well be an id that the file lacks.
+                self._by_position[_folded(f"{key} {value}" if value.isdecimal() else value)].append(task)
         # A name that several records share is no name.
         keys = _further_ids(tasks)
         others = [(name, task) for task in tasks for name in {*map(_folded, _other_names(task, keys))} if name]
         counts = Counter(name for name, _ in others)
         self._by_name = {name: task for name, task in others if counts[name] == 1}
+
+    def at_position(self, name: str) -> list[Task]:
+        """Return the records of a phase. One past the limit is enough for the refusal, and keeps the work linear."""
+        return self._by_position.get(_folded(name), [])[: MAX_TASKS + 1]
 
     def by_id(self, name: str) -> Task | None:
         return self._by_id.get(_folded(name))
@@ -81,6 +91,8 @@ class Index:
     def children(self, link: Link) -> Iterator[Task]:
         """Yield the records that a list of subtasks only refers to. Its other elements are parts of the task."""
         value = unwrapped(link.value)
+        if scalar(value).isdecimal():  # their number
+            return
         for each in value if isinstance(value, list) else _SEPARATORS.split(scalar(value)):
             if not isinstance(each, Record):
                 found = self.by_id(scalar(each))

@@ -68,6 +68,8 @@ def _follow_dependency(task: Task, link: Link, index: Index, outside: dict[str, 
             task.after.append(other.id)
         elif other:
             other.after.append(task.id)
+        elif task.state == "open" and link.meaning is Meaning.AFTER and (phase := index.at_position(name)):
+            task.after += [each.id for each in phase if each is not task]
         elif progress is None and compact(link.key) == "after":
             problem = f"starts a task that comes after {shorten(name, 80)}, which the file does not have"
             raise plan_error(task.line, problem, "correct that")

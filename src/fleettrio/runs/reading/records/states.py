@@ -47,7 +47,7 @@ _WORDS = {
     r"|planning|proposed|approved|committed|assigned|available.*|(up)?next(up)?|ready((for|to)(dev\w*|work|start|do))?"
     r"|selectedfordevelopment|(not|notyet|un)?started|inprogress|inprocess|indev\w*|indeterminate|doing|active|ongoing"
     r"|wip|working(onit)?|partial|incomplete|unresolved|needsaction|not(done|completed?|implemented)|fail(ed|ing)?"
-    r"|false|no?|0|[☐⬜]",
+    r"|false|no?|none|0|[☐⬜–—-]?",
 }
 _PATTERNS = {progress: re.compile(words) for progress, words in _WORDS.items()}
 _DONE_WORD = re.compile(_DONE)
@@ -64,8 +64,6 @@ def progress_of(word: str) -> Progress:
     """Return what a status means."""
     if (percent := _PERCENT.fullmatch(word)) and percent[2]:
         return _by_percent(percent[1])
-    if not is_filled(word):
-        return Progress.OPEN
     letters = _letters(word)
     return next((progress for progress, words in _PATTERNS.items() if words.fullmatch(letters)), Progress.UNKNOWN)
 
@@ -115,7 +113,7 @@ def _flags(fields: Fields, *, is_open: bool) -> list[Status]:
             continue
         if is_date or _TICK.fullmatch(field.label):
             stated.append(Status(Progress.FINISHED, field.key, field.label))
-        elif progress_of(field.label) is not Progress.OPEN:
+        elif is_filled(field.label) and progress_of(field.label) is not Progress.OPEN:
             stated.append(_worded(field))
     for meaning, progress in ((Meaning.DEFERRED, Progress.DEFERRED), (Meaning.BLOCKED, Progress.BLOCKED)):
         stated += [Status(progress, each.key, each.key) for each in fields.of(meaning) if _TICK.fullmatch(each.label)]

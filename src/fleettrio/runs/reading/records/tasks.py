@@ -18,6 +18,7 @@ _GROUPS = ("epic", "initiative", "molecule")
 """The kinds of records that only stand for others."""
 _GROUPS_IF_PARENTS = ("feature", "milestone", "phase", "theme", "section", "project", "summary")
 """The kinds that are work of their own only if nothing is below them."""
+_EPIC_LABEL = re.compile(r"(?im)(?:^|[,;:]) ?epic *(?:$|[,;])")
 _NUMBERED = re.compile(r"(?i)(?:step|phase|stage)[ _-]?\d{1,9}(?:\.\d{1,9})*")
 
 
@@ -102,7 +103,7 @@ def normalise(record: Record, *, is_lenient: bool = False, has_blockers: bool = 
         links=links,
         parts=parts,
         is_group=bool(groups),
-        is_group_if_parent=any(kind.lower() in _GROUPS_IF_PARENTS for kind in kinds),
+        is_group_if_parent=any(kind.lower() in _GROUPS_IF_PARENTS for kind in kinds) or _is_labelled_epic(fields),
         hold="deferred" if status.progress is Progress.DEFERRED else "",
     )
 
@@ -138,6 +139,11 @@ def task_fields(fields: Fields) -> list[Field]:
 def scalar(value: object) -> str:
     """Return a string or a number as text, and any other value as nothing. An id may be 0."""
     return "" if isinstance(value, bool) or not isinstance(value, str | int) else str(value).strip()
+
+
+def _is_labelled_epic(fields: Fields) -> bool:
+    labels = (each.text for each in fields.all if compact(each.key) in ("labels", "label", "tags"))
+    return any(_EPIC_LABEL.search(text) for text in labels)
 
 
 def _records(part: Field, line: int) -> list[Record]:
