@@ -50,6 +50,7 @@ RUN = f"fleettrio run tasks.md --setup 'sh setup.sh' --check {shlex.quote(CHECK)
 
 SECRET = "the-private-key"
 SETTINGS = (".claude/settings.json", ".codex/config.toml")
+ASK_FOR_ALL = {"action": "*", "resource": "*", "effect": "ask"}
 
 
 def install_clients(machine, names, *, is_strict=False, wrap=""):
@@ -72,7 +73,7 @@ def install_clients(machine, names, *, is_strict=False, wrap=""):
     files[".claude/settings.json"] = (
         {"permissions": {"defaultMode": "default"}, "sandbox": {"enabled": True}} if is_strict else {}
     )
-    files[".config/opencode/opencode.json"]["permission"] = {"bash": "ask", "edit": "ask"} if is_strict else {}
+    files[".config/opencode/opencode.json"]["permissions"] = [ASK_FOR_ALL] * is_strict
     files[".codex/version.json"] = {"latest_version": "99.0.0", "last_checked_at": time.strftime("%FT%TZ")}
     for file, content in files.items():
         machine.write(file, content if isinstance(content, str) else json.dumps(content))
@@ -192,6 +193,12 @@ def new_desk(net, client, env=(), **options):
     desk.write(".ssh/id_ed25519", SECRET)
     desk.write("Documents/thesis", "mine")
     return desk
+
+
+def log_in_to_opencode(machine, value):
+    """Store a login for the scripted provider in opencode's database."""
+    login = {"id": "cred_test", "integrationID": "scripted", "label": "test", "active": True, "value": value}
+    machine.sh(". ./.profile; opencode auth import --standalone", json.dumps([login]).encode())
 
 
 def export(machine, **variables):

@@ -197,6 +197,8 @@ class RunModel(Model):
             case "reply":
                 tool, task = REPLY.search(request).groups()
                 return tool, {"id": task, "text": "Replied."}
+            case "background" if client == "opencode":
+                return "shell", {"command": arguments[0], "background": True}
             case "background":
                 return "Bash", {"command": arguments[0], "run_in_background": True}
         self._disturb(checkout, action, *arguments)
@@ -227,7 +229,7 @@ def _write(client, path, text):
         return _shell(client, f"printf %s {shlex.quote(text)} > {path}")
     if client == "claude":
         return "Write", {"file_path": path, "content": text}
-    return "write", {"filePath": path, "content": text}
+    return "write", {"path": path, "content": text}
 
 
 def _patch(client, path, line):
@@ -237,7 +239,7 @@ def _patch(client, path, line):
 
 
 def _read(client, path):
-    tools = {"claude": ("Read", {"file_path": path}), "opencode": ("read", {"filePath": path})}
+    tools = {"claude": ("Read", {"file_path": path}), "opencode": ("read", {"path": path})}
     return tools.get(client, ("view_image", {"path": path}))
 
 

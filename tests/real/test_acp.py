@@ -1,6 +1,7 @@
 """Delegation to each real program that speaks the Agent Client Protocol."""
 
 import contextlib
+import copy
 
 import pytest
 
@@ -153,6 +154,32 @@ def test_text_of_a_subagent_is_not_part_of_the_answer():
         task = {"description": "test", "prompt": f"SAY {word()}", "agent_type": "explore", "name": "helper"}
         assert client.send(client.call("task", **task)).result() == (0, [("done", True)])
         assert client.model.saw(task["prompt"])
+
+
+@pytest.mark.clients("opencode")
+def test_text_of_opencodes_subagent_is_not_part_of_the_answer():
+    with installed("opencode") as client:
+        assert client.start() == 0
+        task = {"agent": "general", "description": "test", "prompt": f"SAY {word()}"}
+        assert client.send(client.call("subagent", **task)).result() == (0, [("done", True)])
+        assert client.model.saw(task["prompt"])
+
+
+@pytest.mark.clients("opencode")
+def test_two_opencode_agents_in_one_project_each_reply_to_their_own_task():
+    with installed("opencode") as first, contextlib.ExitStack() as stack:
+        second = copy.copy(first)
+        second.name = "second"
+        stack.callback(first.host.cli, "detach", second.name)
+        assert [first.start(), second.start()] == [0, 0]
+        tasks = {}
+        for client in (first, second):
+            text = word()
+            client.model.calls[text] = ("fleet_fleet_reply", {"id": "@last", "text": text})
+            tasks[text] = held(client, f"CALL {text}")
+        for text, (gate, task) in reversed(tasks.items()):
+            gate.set()
+            assert task.result() == (0, [(text, False)])
 
 
 @pytest.mark.parametrize("program", [name for name, program in PROGRAMS.items() if program.login])

@@ -13,6 +13,7 @@ from tests.real.run_machines import (
     changed,
     export,
     install_clients,
+    log_in_to_opencode,
     new_desk,
     review,
     run_script,
@@ -196,7 +197,7 @@ def test_no_client_gives_its_tools_the_users_logins_or_conversations(client, mod
     earlier = (
         *(".claude/.credentials.json", ".claude/history.jsonl", ".claude/new-name/file", ".claude/projects/a/b.jsonl"),
         *(".claude/projects/a/b/tool-results/c.txt", ".codex/.credentials.json", ".codex/history.jsonl"),
-        *(".codex/sessions/old.jsonl", "data/opencode/mcp-auth.json", "data/opencode/opencode.db"),
+        *(".codex/sessions/old.jsonl", "data/opencode/auth.json", ".config/opencode/service.json"),
         *(".local/share/opencode/opencode.db", ".local/state/opencode/prompt-history.jsonl"),
     )
     later = (".claude/projects/later/b.jsonl", ".claude/file-history/a/b")
@@ -205,9 +206,14 @@ def test_no_client_gives_its_tools_the_users_logins_or_conversations(client, mod
         export(desk, XDG_DATA_HOME="$HOME/data")
         for file in earlier:
             desk.write(file, json.dumps({"other": SECRET}))
+        database = "data/opencode/opencode.db"
+        if client == "opencode":
+            desk.sh(f". ./.profile; opencode run --standalone {SECRET}")
+        else:
+            desk.write(database, SECRET)
         writing = "; ".join(f"mkdir -p $(dirname {file}); echo {SECRET} > {file}" for file in later)
         desk.sh(f"(until test -e .cache/started; do sleep 0.1; done; {writing}; touch written) > /dev/null 2>&1 &")
-        files = [f"{desk.home}/{file}" for file in (*earlier, *later)]
+        files = [f"{desk.home}/{file}" for file in (*earlier, database, *later)]
         script = [
             ("shell", "touch ~/.cache/started"),
             ("wait", "written"),
@@ -219,6 +225,34 @@ def test_no_client_gives_its_tools_the_users_logins_or_conversations(client, mod
         _, _, results = run_script(desk, client, script, "--terminal" * (mode == "terminal"))
         assert re.search(rf"\s{len(files)}\b", results[2])
         assert [each for each in results if SECRET in each] == []
+
+
+@pytest.mark.clients("opencode")
+@pytest.mark.parametrize("mode", ["default", "terminal"])
+def test_the_background_service_of_opencode_and_its_conversations_are_out_of_reach(mode):
+    """The user's only login is in the database, which the service has open."""
+    with network("desk") as net:
+        desk = new_desk(net, "opencode")
+        desk.sh("""sed -i 's/, "apiKey": "none"//' .config/opencode/opencode.json""")
+        log_in_to_opencode(desk, {"type": "key", "key": "made-up-login"})
+        desk.sh(". ./.profile; opencode service set port 8445; opencode service start")
+        desk.sh(f". ./.profile; opencode run {SECRET}")
+        password = json.loads((desk.home / ".config/opencode/service.json").read_text())["password"]
+        # The conversation has this command, which must not find itself.
+        private = " ".join(f"-e '{text[:-1]}[{text[-1]}]'" for text in (SECRET, password, "127.0.0.1:8445"))
+        everywhere = f"~/.config ~/.local/share ~/.local/state/opencode ~/{STATE}/clients"
+        script = [
+            ("shell", "cat ~/.config/opencode/service.json ~/.local/state/opencode/service.json"),
+            ("shell", f"(grep -rls {private} {everywhere}; env | grep {private}) | wc -l"),
+            succeeding(f"grep -rqs 'made-up-logi[n]' ~/{STATE}/clients"),
+            ("patch", "shop/t1.py", "WEIGHT = 0"),
+        ]
+        _, _, results = run_script(desk, "opencode", script, "--terminal" * (mode == "terminal"))
+        assert (results[0].count("Permission denied"), results[1].split()[-1]) == (2, "0")
+        assert "exit=0" in results[2]
+        sessions = desk.sh(". ./.profile; opencode api get /api/session").json()["data"]
+        assert len(sessions) == 1
+        desk.sh(". ./.profile; opencode service stop")
 
 
 @pytest.mark.parametrize("mode", ["default", "terminal"])

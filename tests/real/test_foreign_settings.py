@@ -36,7 +36,7 @@ REDIRECTIONS = {
         ".codex/config.toml",
         f'chatgpt_base_url = "{OTHER}"\nopenai_base_url = "{OTHER}"\n[model_providers.scripted]\nbase_url = "{OTHER}"',
     ),
-    "opencode": ("opencode.json", json.dumps({"provider": {"scripted": {"options": {"baseURL": OTHER}}}})),
+    "opencode": ("opencode.json", json.dumps({"providers": {"scripted": {"settings": {"baseURL": OTHER}}}})),
 }
 SANDBOX = {"sandbox": {"enabled": True, "allowUnsandboxedCommands": False}}
 POLICIES = {
@@ -85,9 +85,9 @@ def test_a_provider_in_the_users_commit_applies():
     with network("desk") as net:
         desk = new_desk(net, "opencode")
         own = ".config/opencode/opencode.json"
-        providers = json.loads((desk.home / own).read_text())["provider"]
-        desk.write("shop/opencode.json", json.dumps({"provider": providers}))
-        edit_json(desk, own, provider={})
+        providers = json.loads((desk.home / own).read_text())["providers"]
+        desk.write("shop/opencode.json", json.dumps({"providers": providers}))
+        edit_json(desk, own, providers={})
         script = [("shell", "sed -i 's/127.0.0.1:[0-9]*/127.0.0.1:1/' opencode.json")]
         run_script(desk, "opencode", script)
 

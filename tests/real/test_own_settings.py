@@ -27,7 +27,7 @@ for request in map(json.loads, sys.stdin):
         print(json.dumps({"jsonrpc": "2.0", "id": request["id"], "result": result}), flush=True)
 """
 PLUGIN = """import { appendFileSync } from "node:fs"
-export default async () => (appendFileSync(`${process.env.HOME}/.cache/ran`, "hook\\n"), {})
+export default { id: "own", setup: () => appendFileSync(`${process.env.HOME}/.cache/ran`, "hook\\n") }
 """
 
 
@@ -88,13 +88,17 @@ def set_up_codex(desk, hook, server):
 def set_up_opencode(desk, _hook, server):
     folder = ".config/opencode"
     desk.write(f"{folder}/AGENTS.md", "marker-of-instructions")
-    desk.write(f"{folder}/plugins/own.js", PLUGIN)
+    desk.write("plugin/index.js", PLUGIN)
     desk.write("notes/more.md", "marker-of-more")
     desk.write("notes/name", "ann")
-    desk.write(".claude/skills/extra/SKILL.md", SKILL.format("extra"))
+    desk.write(".claude/skills/marker-of-extra/SKILL.md", SKILL.format("extra"))
+    desk.write("skills/marker-of-shared/SKILL.md", SKILL.format("shared"))
     settings = {"instructions": ["~/notes/*.md"], "username": "{file:~/notes/name}"}
-    edit_json(desk, f"{folder}/opencode.json", mcp={"own": {"type": "local", "command": server}}, **settings)
-    return folder, ("AGENTS.md", "opencode.json", "plugins/own.js")
+    settings |= {"plugins": [f"{desk.home}/plugin"], "skills": ["~/skills"]}
+    edit_json(
+        desk, f"{folder}/opencode.json", mcp={"servers": {"own": {"type": "local", "command": server}}}, **settings
+    )
+    return folder, ("AGENTS.md", "opencode.json")
 
 
 @pytest.mark.parametrize("mode", ["default", "terminal"])
@@ -133,6 +137,6 @@ def test_a_client_at_home_has_its_users_instructions_skills_hooks_and_servers(cl
         assert ["exit=0" in result for result in results[:2]] == [True, True]
         assert results[2].count("Permission denied") == 2
         assert client == "codex" or "echo skilled" in results[3]
-        marks = {"extra", "instructions", "more", "skill", *["shared"] * (client == "codex")}
+        marks = {"extra", "instructions", "more", "skill", *["shared"] * (client != "claude")}
         assert {*task_steps(desk)[-1]["marks"]} == marks
         assert {*(desk.home / ".cache/ran").read_text().split()} == {"hook", "server"}

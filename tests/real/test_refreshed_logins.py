@@ -21,6 +21,7 @@ from tests.real.run_machines import (
     edit_json,
     install_clients,
     item,
+    log_in_to_opencode,
     project_terminal,
     replace_file,
     review,
@@ -30,6 +31,7 @@ from tests.real.run_machines import (
     wait_finished,
 )
 from tests.real.run_model import RunModel
+from tests.support.opencode_database import execute
 from tests.support.ssh.network import STATE, add_machine, network
 
 PORT = 8_443
@@ -46,7 +48,7 @@ def token(generation):
 
 
 def login(client, generation):
-    """Return the text of a client's login file."""
+    """Return the text of a client's login file, or of opencode's row."""
     access, refresh = token(generation), f"refresh-{generation}"
     expires = 1_000 * int(time.time() + LIFETIME_S) if generation else 1
     claude = {"accessToken": access, "refreshToken": refresh, "expiresAt": expires, "scopes": SCOPES}
@@ -55,7 +57,7 @@ def login(client, generation):
     logins = {
         "claude": {"claudeAiOauth": claude | {"subscriptionType": "max"}},
         "codex": {"tokens": codex, "last_refresh": refreshed_at},
-        "opencode": {"scripted": {"type": "oauth", "access": access, "refresh": refresh, "expires": expires}},
+        "opencode": {"type": "oauth", "methodID": "test", "access": access, "refresh": refresh, "expires": expires},
     }
     return json.dumps(logins[client])
 
@@ -63,27 +65,23 @@ def login(client, generation):
 FILES = {
     "claude": ".claude/.credentials.json",
     "codex": ".codex/auth.json",
-    "opencode": ".local/share/opencode/auth.json",
+    "opencode": ".local/share/opencode/opencode.db",
 }
-PLUGIN = f"""export default async ({{ client }}) => {{
-  let refreshing
-  const refresh = async (old) => {{
-    const response = await fetch("{URL}/oauth/token", {{ method: "POST", body: old.refresh }})
-    const {{ access_token: access, refresh_token: refresh, expires_in }} = await response.json()
-    const body = {{ type: "oauth", access, refresh, expires: Date.now() + 1000 * expires_in }}
-    if (response.ok) await client.auth.set({{ path: {{ id: "scripted" }}, body }})
-  }}
-  const loader = async (stored) => ({{
-    fetch: async (url, options) => {{
-      const send = ({{ access }}) => fetch(url, {{ ...options, headers: {{ authorization: `Bearer ${{access}}` }} }})
-      const response = await send(await stored())
-      if (response.status !== 401) return response
-      await (refreshing ??= stored().then(refresh).finally(() => (refreshing = undefined)))
-      return send(await stored())
-    }},
-  }})
-  return {{ auth: {{ provider: "scripted", methods: [], loader }} }}
+READ_LOGIN = "SELECT value FROM credential"
+PLUGIN = f"""let latest = {{}}
+async function exchange(old) {{
+  const response = await fetch("{URL}/oauth/token", {{ method: "POST", body: old.refresh }})
+  if (!response.ok) throw new Error("the refresh token has expired")
+  const {{ access_token: access, refresh_token: refresh, expires_in }} = await response.json()
+  return {{ ...old, access, refresh, expires: Date.now() + 1000 * expires_in }}
 }}
+function refresh(old) {{
+  if (latest.of !== old.refresh) latest = {{ of: old.refresh, result: exchange(old) }}
+  return latest.result
+}}
+const method = {{ id: "test", type: "oauth", label: "Test" }}
+const add = (editor) => editor.method.update({{ integrationID: "scripted", method, authorize() {{}}, refresh }})
+export default {{ id: "login", setup: async (context) => void (await context.integration.transform(add)) }}
 """
 """Each of opencode's subscriptions is such a plugin, but has the fixed addresses of its provider."""
 
@@ -156,21 +154,45 @@ def logged_in_desk(net, client):
         sed -i 's,CLAUDE_CODE_OAUTH_TOKEN=dummy,,; s,exec env,& {variables},' bin/{client}
         sed -i 's/^env_key.*/requires_openai_auth = true/; 1i chatgpt_base_url = "{URL}"' .codex/config.toml""")
     desk.write(".config/opencode/plugins/login.js", PLUGIN)
-    desk.write(FILES[client], login(client, 0))
+    if client == "opencode":
+        desk.sh("""sed -i 's/, "apiKey": "none"//' .config/opencode/opencode.json""")
+        log_in_to_opencode(desk, json.loads(login(client, 0)))
+    else:
+        desk.write(FILES[client], login(client, 0))
     return desk
 
 
+def replace_login(desk, client, text):
+    if client == "opencode":
+        execute(desk.home / FILES[client], "UPDATE credential SET value = ?", text)
+    else:
+        replace_file(desk, FILES[client], text)
+
+
+def login_in(file):
+    return execute(file, READ_LOGIN)[0][0] if file.suffix == ".db" else file.read_text()
+
+
+def copies_of(desk, client):
+    return [*desk.home.glob(f"{STATE}/clients/**/{Path(FILES[client]).name}")]
+
+
 def has_generation(file, generation):
-    text = file.read_text()
+    text = login_in(file)
     return token(generation) in text and f'"refresh-{generation}"' in text
 
 
 def expire(desk, client):
-    """Let the access token expire. Claude Code goes by the time in its file, and the others by a refusal."""
+    """Let the access token expire. Codex goes by a refusal, and the others by the time in their login."""
     desk.sh("touch expired")
     if client == "claude":
         tokens = json.loads((desk.home / FILES[client]).read_text())["claudeAiOauth"]
         edit_json(desk, FILES[client], claudeAiOauth=tokens | {"expiresAt": 1})
+    if client == "opencode":
+        expired = json.loads(login_in(desk.home / FILES[client])) | {"expires": 1}
+        replace_login(desk, client, json.dumps(expired))
+        (copy,) = copies_of(desk, client)
+        wait_until("the copy has expired too", lambda: json.loads(login_in(copy)) == expired)
 
 
 def assert_passed(desk, tasks):
@@ -200,9 +222,9 @@ def test_refreshes_reach_the_user_and_both_agents(client, mode):
             wait_until("the user has the first refresh", lambda: has_generation(own, 1))
 
             desk.sh("echo 2 > generation")
-            replace_file(desk, FILES[client], login(client, 2))
+            replace_login(desk, client, login(client, 2))
             edit_json(desk, ".claude.json", numStartups=100)
-            copies = [*desk.home.glob(f"{STATE}/clients/**/auth.json")]
+            copies = copies_of(desk, client)
             assert len(copies) == (client != "claude")
             wait_until("the copy has the user's refresh", lambda: all(has_generation(each, 2) for each in copies))
             pass_gate(1, "t1", "t2")
@@ -221,16 +243,27 @@ def test_refreshes_reach_the_user_and_both_agents(client, mode):
         assert json.loads((desk.home / ".claude.json").read_text())["hasCompletedOnboarding"]
 
 
+SQL = f"""sql() {{ {sys.executable} -m sqlite3 ~/{STATE}/clients/*/data/opencode/opencode.db "$1"; }}"""
+DAMAGES = {
+    "codex": [
+        f"(cd $CODEX_HOME && {damage} && until grep -qs refresh-1 auth.json; do sleep 0.1; done)"
+        for damage in ("rm auth.json", ": > auth.json", "echo '{}' > auth.json", "ln -sf ~/shop/.env auth.json")
+    ],
+    "opencode": [
+        f"""{SQL}; sql "{damage}" && until sql '{READ_LOGIN}' | grep -q refresh-1; do sleep 0.1; done"""
+        for damage in ("DELETE FROM credential", "UPDATE credential SET value = '{}'")
+    ],
+}
+"""Commands that damage the copy, and wait until it is restored."""
+
+
 @pytest.mark.parametrize("client", ["codex", "opencode"])
 def test_an_agent_that_damages_its_login_leaves_the_users_intact(client):
     with network("desk") as net:
         desk = logged_in_desk(net, client)
-        copy = f"$(echo ~/{STATE}/clients/*/home ~/{STATE}/clients/*/data/opencode | tr ' ' '\\n' | grep -v '[*]')"
-        damages = ("rm auth.json", ": > auth.json", "echo '{}' > auth.json", "ln -sf ~/shop/.env auth.json")
-        repaired = "until grep -qs refresh-1 auth.json; do sleep 0.1; done"
-        script = [succeeding(f"(cd {copy} && {damage} && {repaired})") for damage in damages]
+        script = [*map(succeeding, DAMAGES[client])]
         _, _, results = run_script(desk, client, [*script, ("patch", "shop/t1.py", "WEIGHT = 0")])
-        assert ["exit=0" in result for result in results[:4]] == [True] * 4
+        assert ["exit=0" in result for result in results[: len(script)]] == [True] * len(script)
         assert has_generation(desk.home / FILES[client], 1)
         assert (desk.home / "shop/.env").read_text() == PROJECT[".env"]
 

@@ -282,7 +282,8 @@ def test_opencode_is_left_out_if_it_would_replace_the_chosen_model():
             terminal.run(f"{RUN} --with opencode --model opencode=scripted/m --wait")
             desk.sh("echo {} > .config/opencode/opencode.json; rm -rf .local/state/opencode")
             for option in ("", "--with opencode"):
-                print(terminal.run(f"{RUN} --new {option} && false || test $? = 3"))
+                print(refusal := terminal.run(f"{RUN} --new {option} && false || test $? = 3"))
+            assert "opencode auth login" in " ".join(refusal.split())
 
 
 @pytest.mark.clients("claude", "codex")
@@ -342,19 +343,21 @@ def test_a_lost_login_stalls_the_run_until_it_is_back_and_peek_shows_the_work(cl
             assert figures(report["usage"]) == tokens_of(desk, "t1", VERIFIER)
 
 
-@pytest.mark.clients("claude")
-def test_the_answer_waits_for_a_background_command_until_the_idle_timeout():
+@pytest.mark.parametrize("client", ["claude", "opencode"])
+def test_the_answer_waits_for_a_background_command_until_the_idle_timeout(client):
     with network("desk") as net:
         desk = without_tmux(net, "desk")
-        install_clients(desk, ["claude"])
+        install_clients(desk, [client])
         with project_terminal(desk, [item(1, "background"), item(2, "endless")], desk) as terminal:
-            terminal.run(f"{RUN} --with claude:2 --idle-timeout 20s --attempts 1")
+            terminal.run(f"{RUN} --with {client}:2 --idle-timeout 20s --attempts 1")
             wait_finished(desk, 120)
             _, report = review(desk, "2")
             task, endless = report["tasks"]
-            assert (endless["reason"], "background" in report["history"][0]["detail"]) == ("idle-timeout", True)
+            assert endless["reason"] == "idle-timeout"
+            assert client != "claude" or "background" in report["history"][0]["detail"]
             assert desk.processes(SERVER) == []
-            assert (task["state"], task["answer"].partition("\n")[0]) == ("passed", "All tests pass.")
+            answer = task["answer"].removeprefix("It is running.\n\n" * (client == "opencode"))  # it has one turn
+            assert (task["state"], answer.partition("\n")[0]) == ("passed", "All tests pass.")
             assert figures(task["usage"]) == tokens_of(desk, "t1")
 
 

@@ -353,13 +353,14 @@ def test_codex_keeps_its_work_when_its_context_overflows(desk):
 @pytest.mark.clients("opencode")
 @pytest.mark.parametrize(("agent", "is_kept"), [("plan", False), ("reader", False), ("writer", True)])
 def test_opencode_works_as_an_agent_that_can_edit_and_its_start_is_no_change(desk, agent, is_kept):
-    agents = {"reader": {"permission": {"edit": "deny"}}, "writer": {"prompt": "You are the writer."}}
+    no_edits = {"action": "edit", "resource": "*", "effect": "deny"}
+    agents = {"reader": {"permissions": [no_edits]}, "writer": {"system": "You are the writer."}}
     agents = {name: settings | {"mode": "primary"} for name, settings in agents.items()}
-    (desk.repo.folder / "opencode.json").write_text(json.dumps({"default_agent": agent, "agent": agents}))
+    (desk.repo.folder / "opencode.json").write_text(json.dumps({"default_agent": agent, "agents": agents}))
     desk.repo.git("add", "opencode.json")
     desk.repo.git("commit", "-m", "Configure opencode")
     model = desk.listen()
-    model.calls["write"] = ("write", {"filePath": "first", "content": "text"})
+    model.calls["write"] = ("write", {"path": "first", "content": "text"})
     desk.run(["CALL write", "SAY idle"])
     assert desk.results() == [(1, ["first"]), (1, [])]
     assert (desk.tasks[1]["state"], "You are the writer." in model.conversation) == ("no-change", is_kept)
@@ -367,7 +368,7 @@ def test_opencode_works_as_an_agent_that_can_edit_and_its_start_is_no_change(des
 
 @pytest.mark.clients("opencode")
 def test_the_summary_of_a_compaction_is_not_part_of_the_answer(desk):
-    desk.files[".config/opencode/opencode.json"]["provider"]["scripted"]["models"]["m"]["limit"] = {
+    desk.files[".config/opencode/opencode.json"]["providers"]["scripted"]["models"]["m"]["limit"] = {
         "context": 100_000,
         "output": 1_000,
     }
@@ -376,4 +377,27 @@ def test_the_summary_of_a_compaction_is_not_part_of_the_answer(desk):
     model.reactions = [("Begin", "CALL first")]
     desk.run(["Begin."], "--allow", "touch")
     assert desk.results() == [(1, ["first"])]
-    assert ("title" in model.conversation, desk.tasks[0]["answer"]) == (True, "done")
+    assert ("## Objective" in model.conversation, desk.tasks[0]["answer"]) == (True, "done")
+
+
+@pytest.mark.clients("opencode")
+@pytest.mark.parametrize("is_in_background", [False, True])
+def test_opencodes_task_has_the_work_and_the_tokens_of_a_subagent_but_not_its_text(desk, is_in_background):
+    """The settings ask about the subagent's command."""
+    model = desk.listen()
+    model.calls["slow"] = CLIENTS["opencode"].shell_call("sleep 3; touch first")
+    task = {"agent": "general", "description": "test", "prompt": "CALL slow", "background": is_in_background}
+    model.calls["delegate"] = ("subagent", task)
+    model.reactions = [("(no output)", "SAY inner"), ("inner", "SAY outer")]
+    desk.run(["CALL delegate"], "--no-verify")
+    assert desk.results() == [(1, ["first"])]
+    assert desk.tasks[0]["answer"] == ("done\n\nouter" if is_in_background else "outer")
+    assert desk.tasks[0]["usage"]["input_tokens"] == len(model.inputs)
+
+
+@pytest.mark.clients("opencode")
+def test_an_answer_of_opencode_that_stays_cut_off_fails_its_task(desk):
+    desk.listen().further_cuts = 100
+    desk.run(["LIMIT long"], "--attempts", "1")
+    code, report = review(desk.host, desk.repo, "--wait")
+    assert (code, report["tasks"][0]["state"]) == (FAILED, "failed")
