@@ -29,8 +29,8 @@ RESULT = "result of a tool: "
 UNFINISHED, CUT_OFF = "unfinished", "cut-off"
 DEFERRED = ("Monitor", "TaskStop")
 """Tools that Claude Code runs although its requests do not list them."""
-OPENCODE_SUMMARY = "## Objective"
-"""A heading of the template that opencode's compaction must fill in."""
+OPENCODE_SUMMARY = re.compile(r"(?s)## Objective\n.*## Decisions\n")
+"""The template of opencode's compaction, which fails unless the summary has one of its headings."""
 Json = dict[str, Any]
 
 
@@ -272,8 +272,8 @@ class Model(ThreadingHTTPServer):
     def decide(self, request):
         """Return (final message, tool, arguments), or None for an API error."""
         tools = tool_names(request)
-        if OPENCODE_SUMMARY in "".join(new_input(request)):
-            return f"{OPENCODE_SUMMARY}\nsummary", "", {}
+        if OPENCODE_SUMMARY.search("".join(new_input(request))):
+            return "## Objective\nsummary", "", {}
         if not tools:  # a side request, such as the session title
             return "title", "", {}
         text = "\n".join(new_input(request))

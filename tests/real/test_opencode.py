@@ -1,11 +1,10 @@
 """What is particular to opencode: its shared server, its HTTP API, its queued prompts and its background commands."""
 
-import base64
 import contextlib
 import json
 import subprocess
-import urllib.request
 
+import httpx2
 import pytest
 
 from fleettrio.testing.waiting import wait_until
@@ -77,14 +76,12 @@ def test_another_server_is_refused(desk, free_tcp_port):
 def served(client, port):
     """Start a server, and yield the URL of a new session."""
     url, env = f"http://127.0.0.1:{port}", client.env | {"OPENCODE_PASSWORD": PASSWORD}
-    login = base64.b64encode(f"opencode:{PASSWORD}".encode()).decode()
-    headers = {"authorization": f"Basic {login}", "content-type": "application/json"}
-    body = json.dumps({"location": {"directory": str(client.work)}}).encode()
 
     def create_session():
-        request = urllib.request.Request(f"{url}/api/session", body, headers)  # noqa: S310
-        with contextlib.suppress(OSError), urllib.request.urlopen(request) as response:  # noqa: S310
-            return json.load(response)["data"]["id"]
+        body = {"location": {"directory": str(client.work)}}
+        with contextlib.suppress(httpx2.HTTPError):
+            response = httpx2.post(f"{url}/api/session", json=body, auth=("opencode", PASSWORD), trust_env=False)
+            return response.raise_for_status().json()["data"]["id"]
 
     with subprocess.Popen(["opencode", "serve", "--port", str(port)], env=env, cwd=client.work) as server:
         try:
@@ -97,10 +94,10 @@ def served(client, port):
 def test_session_without_a_pane_is_reached_by_http(desk, free_tcp_port):
     host, model = desk
     client = Client("opencode", host, model)
-    host.ok("setup", "opencode", "--yes", env=client.env)
+    assert host.cli("setup", "opencode", "--yes", env=client.env).code == 0
     with served(client, free_tcp_port) as target:
         options = ("--name", client.name, "--harness", "opencode", "--transport", "http", "--target", target)
-        host.ok("attach", *options, env={"OPENCODE_PASSWORD": PASSWORD})
+        assert host.cli("attach", *options, env={"OPENCODE_PASSWORD": PASSWORD}).code == 0
         request = client.send("SAY served")
         assert (request.result(), request.via()) == ((0, [("served", True)]), "http")
         assert client.send("REPLY tool").result() == (0, [("tool", False)])
@@ -124,19 +121,23 @@ def test_answer_follows_a_background_command(client):
     task = client.send(client.call("shell", command=command, background=True))
     client.wait_screen(client.facts.dialog)
     client.keys("Enter")
-    wait_until("the model has been reminded", lambda: not client.model.reactions)
-    client.wait_status("idle")
+    client.wait_screen(r"(?s)  waiting\b.*tok/s")
     gate.touch()
     code, [(text, is_automatic)] = task.result()
     assert (code, text.split()[0], is_automatic) == (0, result, True)
+
+
+def queue(client, text):
+    """Submit a prompt during a turn, and wait until it has moved from the input box to the conversation above."""
+    client.prompt(text)
+    client.wait_screen(f"{text}.*\n(?:.*\n){{4,}} *┃  Build")
 
 
 def test_prompt_that_the_model_gets_after_its_answer_has_a_turn_of_its_own(client):
     gate, private = word(), word()
     task = client.send(f"HOLD {gate} SAY {gate}")
     client.wait_model(gate)
-    client.prompt(f"SAY {private}")
-    client.wait_screen(f"(?s){private}.*┃\n *┃.*\n *┃.*\n *┃  Build")
+    queue(client, f"SAY {private}")
     client.model.gates[gate].set()
     assert task.result() == (0, [(gate, True)])
     client.wait_model(private)
@@ -146,8 +147,7 @@ def test_prompt_that_the_model_gets_before_its_answer_makes_the_turn_private(cli
     gate, private = word(), word()
     task = client.send(f"HOLD {gate} {client.call('glob', pattern='*')}")
     client.wait_model(gate)
-    client.prompt(f"SAY {private}")
-    client.wait_screen(f"(?s){private}.*┃\n *┃.*\n *┃.*\n *┃  Build")
+    queue(client, f"SAY {private}")
     client.model.gates[gate].set()
     assert task.result() == (3, [])
     assert private not in json.dumps(task.output)

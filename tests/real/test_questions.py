@@ -17,10 +17,10 @@ TOOLS = {"claude": "AskUserQuestion", "opencode": "question", "codex": "request_
 
 
 @contextlib.contextmanager
-def running(broker, harness, options=""):
+def running(broker, harness, options="", mode="launch"):
     with (
         two_hosts(broker, 0) as (operator, laptop, model),
-        Client(harness, laptop, model).running("launch", options) as client,
+        Client(harness, laptop, model).running(mode, options) as client,
     ):
         operator.wait_listed()
         yield operator, client
@@ -41,9 +41,10 @@ def wait_question(host, token=None, other_than=""):
     return wait_until("a question arrives", lambda: [one for one in questions(host, token) if one != other_than])[0]
 
 
-@pytest.fixture(scope="class", params=["claude", "opencode"])
+@pytest.fixture(scope="class", params=["claude-launch", "opencode-launch", "opencode-setup"])
 def session(request, broker):
-    with running(broker, request.param) as running_session:
+    harness, mode = request.param.split("-")
+    with running(broker, harness, mode=mode) as running_session:
         yield running_session
 
 

@@ -30,7 +30,7 @@ const opencode = {
     },
     synthetic: async ({ text }) => added.push(text),
   },
-  tool: { transform: async () => {} },
+  rpc: { register: async () => ({}) },
 }
 
 const { default: plugin } = await import(pathToFileURL(process.argv[2]).href)

@@ -14,9 +14,9 @@ _DEFAULT_HOOK = """'["fleettrio-hook"]'"""
 _OWN_ID, _INSTALLED_ID = "fleettrio", "fleettrio-setup"
 
 
-def plugin_text(style: Style = Style.DIRECT) -> str:
-    """Return the plugin source for `setup` to install, with its own id and the hook command embedded."""
-    source = (PLUGIN / "index.js").read_text("utf-8")
+def plugin_text(style: Style = Style.DIRECT, part: str = "index.js") -> str:
+    """Return a part of the plugin for `setup` to install, with its own id and the hook command embedded."""
+    source = (PLUGIN / part).read_text("utf-8")
     source = source.replace(f'const ID = "{_OWN_ID}"', f'const ID = "{_INSTALLED_ID}"')
     return source.replace(_DEFAULT_HOOK, json.dumps(json.dumps(hook_argv("opencode", style))))
 

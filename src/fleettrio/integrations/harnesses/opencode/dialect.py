@@ -49,6 +49,8 @@ class OpenCode(Dialect):
         error = Fields(fields.mapping("error") or {})
         kind = _EVENT_TYPES.get(event, EventType.OTHER)
         failure = error.text("message") or error.text("type")
+        finish = fields.text("finish")
+        is_cut = kind is EventType.FAILED and finish == "length"  # opencode has given up on having it continued
         return HookEvent(
             kind=kind,
             name=event,
@@ -58,7 +60,7 @@ class OpenCode(Dialect):
             prompts=_prompts(fields),
             work=_work(fields),
             final_output=fields.text_or_none("words"),
-            problem=problem_of_finish(fields.text("finish")) if kind is EventType.TURN_ENDED else failure,
+            problem=problem_of_finish(finish) if kind is EventType.TURN_ENDED or is_cut else failure,
             outage=outage_in_error(error) if failure else None,
             is_new=event == "session.created",
             is_subagent=bool(fields.text("parent")),

@@ -4,14 +4,19 @@ import contextlib
 import time
 
 from fleettrio._util.answers import OUTPUT_LIMIT
-from fleettrio.core.model.outage import LOGIN, OVERLOADED, USAGE_LIMIT, Outage
+from fleettrio.core.model.outage import CREDIT, LOGIN, OVERLOADED, USAGE_LIMIT, Outage
 from fleettrio.ids import WallMs
 from fleettrio.integrations.harnesses.dialect import Fields, Unreadable
 from fleettrio.integrations.harnesses.outages import classify
 
 OUTAGES = {
     "provider.auth": LOGIN,
+    "provider.budget-limit": CREDIT,
+    "provider.chatgpt-limit": USAGE_LIMIT,
+    "provider.free-limit": USAGE_LIMIT,
+    "provider.go-limit": USAGE_LIMIT,
     "provider.internal": OVERLOADED,
+    "provider.model-budget-limit": CREDIT,
     "provider.no-route": LOGIN,  # the account lacks the model
     "provider.quota": USAGE_LIMIT,
     "provider.rate-limit": USAGE_LIMIT,

@@ -1,4 +1,4 @@
-"""opencode's `question` tool, whose answers the plugin makes the tool's result."""
+"""opencode's `question` tool, whose form the plugin fills in."""
 
 import msgspec
 

@@ -1,6 +1,6 @@
 // The fleettrio plugin for opencode's server. It reports session events to the daemon through the same hook program
 // that other harnesses run, and adds the agent's queued messages to a prompt. It also passes on the answer to a
-// permission request or a question. It is one file, which `fleettrio setup` copies.
+// permission request or a question. It imports no other file, because `fleettrio setup` copies it.
 //
 // Without a daemon it does nothing. opencode never waits for it longer than LIMIT_MS. Events are reported one at a
 // time, in order.
@@ -17,6 +17,7 @@ const LIMIT_MS = 8000
 const ACTIVE_MS = 3000 // minimum interval between two reports of activity
 const MAX_CHARS = 262144 // limit on a reported prompt or error
 const MAX_OUTPUT_CHARS = 2097152 // above every body limit, so the reply marks the cut
+const ANSWERS = { id: "fleettrio", methods: {}, events: { answered: { schema: { type: "object" } } } }
 const NOTIFICATION = "<system_notification>" // stands for an input that neither the user nor fleettrio wrote
 
 // opencode loads the plugin once for each folder, and again when its settings change.
@@ -28,7 +29,7 @@ const newSession = (id, parent) => ({
   parent,
   turn: undefined,
   inputs: new Map(), // id → an input that the model has yet to get
-  calls: new Map(), // id → a running tool call: { name, input, answer }
+  calls: new Map(), // id → a running tool call: { name, input }
   work: new Map(), // id → the kind of background work, until the model is told of its end
   activeAt: 0,
 })
@@ -79,6 +80,19 @@ const setup = async (opencode) => {
     const answer = await tell("permission.asked", session, { id, title, details }, onReported)
     if (!answer?.response) return
     await opencode.permission.reply({ sessionID: session.id, requestID: id, decision: answer.response })
+  }
+
+  // `tui.js` fills in the form. Any other form than a question's is reported as a dialog that only the user can answer.
+  const terminal = await opencode.rpc.register(ANSWERS, {})
+  const awaitAnswer = async (session, { form }, onReported) => {
+    const call = form.metadata?.kind === "question" && session.calls.get(form.metadata.tool.id)
+    const title = call ? "question" : form.title
+    const details = call ? call.input : { fields: form.fields }
+    const reply = await tell("question.asked", session, { id: form.id, title, details }, onReported)
+    if (!reply?.answers) return
+    const valueOf = (field, index) => (field.type === "multiselect" ? reply.answers[index] : reply.answers[index][0])
+    const answer = Object.fromEntries(form.fields.map((field, index) => [field.key, valueOf(field, index)]))
+    await terminal.events.emit("answered", { sessionID: session.id, formID: form.id, answer })
   }
 
   const handlers = {
@@ -151,24 +165,6 @@ const setup = async (opencode) => {
       await opencode.session.synthetic({ sessionID: session.id, text: answer.context, resume: false })
     }),
   )
-
-  // A plugin cannot fill in a form, so an answer from the fleet becomes the tool's result, and closes the form.
-  const answerable = (ask) => async (input, context) => {
-    const { promise: answered, resolve } = Promise.withResolvers()
-    await inOrder(async () => Object.assign(callOf(await sessionOf(context.sessionID), context.id), { answer: resolve }))
-    const closer = new AbortController()
-    const asked = ask(input, { ...context, signal: AbortSignal.any([context.signal, closer.signal]) })
-    try {
-      return await Promise.race([asked, answered.then((answers) => questionResult(input, answers))])
-    } catch (error) {
-      // opencode stops at a dismissed question, but not if a plugin passes that on.
-      if (error?._tag === "QuestionTool.CancelledError") await opencode.session.interrupt({ sessionID: context.sessionID })
-      throw error
-    } finally {
-      closer.abort()
-    }
-  }
-  await opencode.tool.transform((tools) => tools.update("question", (tool) => (tool.execute = answerable(tool.execute))))
 
   const unloaded = new AbortController()
   const listen = async () => {
@@ -268,21 +264,6 @@ const endCall = async (session, { id, metadata }) => {
   turn.hasRetried = false
   await tell("tool.execute.after", session, { tool_use_id: id })
 }
-
-// Any other form than that of the tool `question` is reported as a dialog that only the user can answer.
-const awaitAnswer = async (session, { form }, onReported) => {
-  const call = session.calls.get(form.metadata?.tool?.id)
-  const details = call?.answer ? call.input : { fields: form.fields }
-  const title = call?.answer ? "question" : form.title
-  const answer = await tell("question.asked", session, { id: form.id, title, details }, onReported)
-  if (answer?.answers) call.answer(answer.answers)
-}
-
-const questionResult = ({ questions }, answers) => ({
-  output: { answers },
-  metadata: { answers },
-  content: questions.map(({ question }, index) => `${question}\nAnswer: ${answers[index].join(", ")}`).join("\n\n"),
-})
 
 // The hook
 
