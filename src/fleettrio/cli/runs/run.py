@@ -229,9 +229,9 @@ def run(
     """Turn a plan or a list of tasks into checked branches.
 
     FILE is a plan from spec-kit, OpenSpec, Kiro, superpowers, Task Master, beads or Ralph, a Markdown list, one task on
-    each line, JSON or CSV; - is standard input. Any other document is one task. Each task starts from your HEAD and the
-    work of the tasks that it builds on, in a clean checkout and a new conversation. The command returns once the host
-    can continue alone. `fleettrio review` fetches the results, and `fleettrio stop run:NAME` cancels the rest.
+    each line, JSON, CSV or YAML; - is standard input. Any other document is one task. Each task starts from your HEAD
+    and the work of the tasks that it builds on, in a clean checkout and a new conversation. The command returns once
+    the host can continue alone. `fleettrio review` fetches the results, and `fleettrio stop run:NAME` cancels the rest.
 
     With a check, an agent then verifies the combined work against each task's text, and adds a failing test for each
     gap. If the run sees such a test fail, another conversation repairs the work.

@@ -131,7 +131,7 @@ def test_released_lines_pass_doctor_and_are_replaced_unless_trusted_by_hash(mach
     released = laptop.settings()
     laptop.ok("setup", harness)
     kept = {path.name for path, data in laptop.settings().items() if released[path] == data}
-    assert kept == {"claude": {"SKILL.md"}, "codex": {"hooks.json"}, "opencode": set()}[harness]
+    assert kept == {"claude": {"SKILL.md"}, "codex": {"hooks.json"}, "opencode": {"tui.js"}}[harness]
     assert (laptop.works(harness), laptop.is_healthy(harness)) == (True, True)
 
 
