@@ -222,6 +222,8 @@ def test_each_failure_is_reported_and_the_other_agents_start(station):
     a, b = done.json()["agents"]
     assert (done.code, a["outcome"], b["reason"]) == (FAILED, "resumed", "died")
     assert "not logged in" in b["detail"]
+    station.program("codex", "#!/bin/sh\necho codex-cli 1.0.0\n")
+    assert relaunch(station, "b", "--dry-run") == (FAILED, {"b": "command"})
     (station.bin / "removed").rename(station.bin / "codex")
     for options in (["--fresh"], ["--accept=X"], ["--with=-x"], ["a", "b", "--with=-x"], ["a", "--with='"]):
         assert station.host.cli("relaunch", *options).code == USAGE
@@ -256,6 +258,8 @@ def test_spawned_agent_keeps_its_gid_worktree_and_sandbox(station):
     program = (station.bin / "claude").read_text()
     station.program("claude", "#!/bin/sh\nexit 1\n")
     assert relaunch(station) == (FAILED, {"coder": "died"})
+    station.program("claude", "#!/bin/sh\necho 3.0.0\n")
+    assert relaunch(station, "--dry-run") == (FAILED, {"coder": "command"})
     station.program("claude", program)
     send(station.host, "coder", "queued")
     assert relaunch(station) == (0, {"coder": "resumed"})
