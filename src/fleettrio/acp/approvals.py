@@ -224,8 +224,11 @@ def _label(option: Json) -> str:
 def title_of(call: Json) -> str:
     """Return one line that names a tool call. A command comes first, since the title may be the model's own words."""
     title = str(call.get("title") or call.get("name") or call.get("kind") or "tool")
-    if isinstance(command := as_object(call.get("rawInput")).get("command"), str) and not title.startswith(command):
+    arguments = as_object(call.get("rawInput"))
+    if isinstance(command := arguments.get("command"), str) and not title.startswith(command):
         title = f"{command} ({title})"
+    elif isinstance(path := arguments.get("path"), str) and title == call.get("name"):
+        title = f"{title} {path}"
     return _one_line(title)
 
 
