@@ -9,11 +9,12 @@ import json
 import os
 import tempfile
 from pathlib import Path
+from typing import Any
 
 lazy import trio
 
 from fleettrio.acp.adapter import Adapter, run_adapter
-from fleettrio.acp.connection import AgentError, Connection, Failure, Json, as_object, objects
+from fleettrio.acp.connection import AgentError, Failure, Json, as_object, objects
 from fleettrio.acp.headless.supervisor import Supervisor, count
 from fleettrio.acp.lines import LineReader
 from fleettrio.boundary.places import TMP
@@ -69,8 +70,8 @@ class OpenCode(Adapter):
 
     _records_prompts = False
 
-    def __init__(self, agent: Connection, command: AcpCommand, nursery: trio.Nursery, *, reports: Reports) -> None:
-        super().__init__(agent, command, nursery)
+    def __init__(self, *arguments: Any, reports: Reports) -> None:
+        super().__init__(*arguments)
         self._reports = reports
         self._has_plugin = trio.Event()
 
