@@ -2,7 +2,7 @@
 
 from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.graph import warning
-from fleettrio.runs.reading.records.doubts import check_beside, check_fields
+from fleettrio.runs.reading.records.doubts import check_beside, check_fields, check_texts
 from fleettrio.runs.reading.records.families import follow_families
 from fleettrio.runs.reading.records.fields import Field, Meaning, compact, is_filled
 from fleettrio.runs.reading.records.holders import TaskList
@@ -10,6 +10,7 @@ from fleettrio.runs.reading.records.links import Index, unreadable
 from fleettrio.runs.reading.records.order import follow_links, follow_parts, follow_positions
 from fleettrio.runs.reading.records.states import Progress
 from fleettrio.runs.reading.records.tasks import Task, scalar, task_fields
+from fleettrio.runs.reading.task_file import Unclear
 
 _PARALLEL = ("parallel", "parallelizable", "parallelsafe", "canparallel", "canrunparallel", "canruninparallel")
 _SEQUENTIAL = ("sequential", "sequentially", "serial", "ordered", "inorder")
@@ -31,6 +32,9 @@ def arrange(tasks: list[Task], source: TaskList, *, is_sequence: bool = False) -
     warnings = follow_parts(tasks, index)
     if not (has_phases or any(task.after for task in tasks)):
         _check_groups(tasks)
+    _check_epics(tasks)
+    if not is_ordered:
+        check_texts(tasks, index)
     check_fields(tasks, index, is_ordered=is_ordered)
     check_beside(source.beside, tasks, index, is_ordered=is_ordered)
     held = follow_families([*tasks, *outside])
@@ -72,6 +76,16 @@ def _check_groups(tasks: list[Task]) -> None:
     for task in ready if len(ready) > 1 else ():
         if task.id not in parents and (lists := task_fields(task.fields)):
             raise unreadable(task.line, lists[0].key, "further tasks, in a file that gives its groups no order")
+
+
+def _check_epics(tasks: list[Task]) -> None:
+    """Refuse to send an epic beside the records that may be its children."""
+    parents = {name for task in tasks for name in task.parents}
+    ready = [task for task in tasks if task.state == "open" and task.id not in parents]
+    epics = [task for task in ready if task.is_called_epic and not task.parts]
+    has_orphans = any(not (task.is_called_epic or task.parents) for task in ready)
+    if epics and has_orphans:
+        raise Unclear(epics[0].line, "starts an epic, and no field says which records are part of it", "remove it")
 
 
 def _forget_absent(tasks: list[Task]) -> list[str]:

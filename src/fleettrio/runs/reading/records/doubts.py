@@ -49,6 +49,12 @@ _FOREIGN_DONE = re.compile(
 )
 _GRAPH = re.compile(r"\b(?:phases?|stages?|edges|graph|dag|flow|batches|execution|schedule)\b")
 _TYPED_LINK = re.compile(r"(?i)blocks|blocked.?by|depends|dependency|predecessor|successor")
+_WAITS = re.compile(
+    r"(?i)\b(?:depends?(?: (?:up)?on)?|dependent on|dependenc(?:y|ies)|deps|blocked (?:by|on)|blocks|builds on"
+    r"|prerequisites?|requires|needs|after)\b[\s:*_>-]*(.{1,200})"
+)
+"""The words of an order in a text, and what follows them."""
+_REFERENCE = re.compile(r"#\d+|(?i:task|issue|story) \d+|\b[A-Za-z][\w.-]{0,40}\d[a-z]?\b")
 _STATES = (Meaning.STATUS, Meaning.PROGRESS, Meaning.DONE)
 
 
@@ -68,7 +74,7 @@ def check_fields(tasks: list[Task], index: Index, *, is_ordered: bool) -> None:
         if task.state != "open":
             continue
         check_names(task)
-        for field in task.fields.of(Meaning.OTHER):
+        for field in task.fields.of(Meaning.OTHER, Meaning.SPRINT):
             if not has_state(task.fields) and _may_be_state(field):
                 raise unreadable(task.line, field.key, "what may be a state")
             if not is_ordered and _holds_order(field.value):
@@ -88,6 +94,28 @@ def check_fields(tasks: list[Task], index: Index, *, is_ordered: bool) -> None:
         is_harmless = is_ordered or is_chance or _MENTION.search(name)
         if _ORDER.search(name) or _RELATION.search(name) or not is_harmless:
             raise unreadable(line, key, "the ids of other records, and may state an order or a parent")
+
+
+def check_texts(tasks: list[Task], index: Index) -> None:
+    """Check for a text such as "Depends on #8", which is where people state an order that no field has."""
+    ready = [task for task in tasks if task.state == "open"]
+    # A file without ids often has them at the start of its titles.
+    labelled = {found[0]: task for task in ready if (found := _REFERENCE.match(task.title.lstrip("[")))}
+    for task in ready:
+        for field in task.fields.of(Meaning.BODY, Meaning.DETAILS, Meaning.OTHER):
+            for name in _awaited_names(field.text):
+                other = index.find(name) or labelled.get(name)
+                is_unfinished = other and other is not task and other.state != "finished"
+                # A file for an import has no numbers yet, so "#3" may be any of its records.
+                may_be_any = not other and name.startswith("#") and not index.could_be_id(name)
+                if is_unfinished or may_be_any:
+                    raise unreadable(task.line, field.key, f"a text that may state an order ({shorten(name, 80)})")
+
+
+def _awaited_names(text: str) -> Iterator[str]:
+    for rest in _WAITS.findall(text):
+        yield from _REFERENCE.findall(rest)
+        yield from (title for title in re.split(r"[,;.]", rest) if " " in title.strip())
 
 
 def check_beside(beside: Record, tasks: list[Task], index: Index, *, is_ordered: bool) -> None:

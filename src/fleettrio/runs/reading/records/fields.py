@@ -31,6 +31,8 @@ class Meaning(Enum):
     AFTER = auto()
     BEFORE = auto()
     POSITION = auto()
+    SPRINT = auto()
+    """A position only if it is numbered, and the file has no other."""
     PARENT = auto()
     SUBTASKS = auto()
     """The parts of one task."""
@@ -76,6 +78,8 @@ _NAMES = {
         blocking dependencies, outward issue link blocks""",
     Meaning.POSITION: """phase, phase number, stage, wave, step, step number, step no, step #, order, execution order,
         implementation order, sequence, sequence number, seq, parallel group, batch""",
+    Meaning.SPRINT: """sprint, sprint number, sprint name, custom field sprint, iteration, iteration path, cycle,
+        cycle number, week, milestone, milestone id, project milestone, release, fix version, fix version/s""",
     Meaning.PARENT: """parent, parent task, parent issue, parent item, parent link, part of, subtask of, epic, epic id,
         epic key, epic link, epic name, custom field epic link""",
     Meaning.SUBTASKS: "subtasks, sub issues, sub items, children, child ids, checklist",
@@ -130,7 +134,9 @@ class Field(NamedTuple):
     def label(self) -> str:
         """The text of a value, or its name if it is an object, as the status and type of many trackers are."""
         value = unwrapped(self.value)
-        return plain(value.get("name", value) if isinstance(value, Record) else value).strip()
+        if isinstance(value, Record):
+            value = value.get("name", value.get("title", value))
+        return plain(value).strip()
 
 
 class Fields:

@@ -9,6 +9,7 @@ from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.graph import plan_error, warning
 from fleettrio.runs.reading.records.families import parents_first
 from fleettrio.runs.reading.records.fields import Meaning, compact
+from fleettrio.runs.reading.records.implied import imply_positions
 from fleettrio.runs.reading.records.links import Index, unreadable
 from fleettrio.runs.reading.records.record import Record
 from fleettrio.runs.reading.records.states import Progress
@@ -125,7 +126,9 @@ def follow_positions(tasks: list[Task], *, is_sequence: bool) -> bool:
     _inherit_positions(tasks)
     parents = {name for task in tasks if task.state != "finished" for name in task.parents}
     leaves = [task for task in tasks if not (task.is_group or task.id in parents)]
-    has_positions = len({tuple(task.position.values()) for task in tasks} - {()}) > 1
+    if not is_sequence and not _has_positions(tasks):
+        imply_positions(tasks, leaves)
+    has_positions = _has_positions(tasks)
     if is_sequence and not all(task.position for task in leaves):
         has_positions = False
     if not has_positions and not is_sequence:
@@ -149,6 +152,10 @@ def follow_positions(tasks: list[Task], *, is_sequence: bool) -> bool:
     declared = {task.id for task in leaves if is_linked and task.fields.of(Meaning.AFTER, Meaning.BEFORE)}
     _chain(levels, _closing_parents(tasks, levels), declared)
     return True
+
+
+def _has_positions(tasks: list[Task]) -> bool:
+    return len({tuple(task.position.values()) for task in tasks} - {()}) > 1
 
 
 def _links_positions(tasks: list[Task]) -> bool:

@@ -19,6 +19,7 @@ _GROUPS = ("epic", "initiative", "molecule")
 _GROUPS_IF_PARENTS = ("feature", "milestone", "phase", "theme", "section", "project", "summary")
 """The kinds that are work of their own only if nothing is below them."""
 _EPIC_LABEL = re.compile(r"(?im)(?:^|[,;:]) ?epic *(?:$|[,;])")
+_EPIC_TITLE = re.compile(r"(?i)\W*epic[ -]?[\d.]*(?:[:\]]| [-–—] )")
 _NUMBERED = re.compile(r"(?i)(?:step|phase|stage)[ _-]?\d{1,9}(?:\.\d{1,9})*")
 
 
@@ -47,6 +48,8 @@ class Task(Entry):
     """The records inside it, which its agent does too."""
     is_group: bool
     is_group_if_parent: bool
+    is_called_epic: bool
+    """By its title or a label, which is no proof that other records cover its work."""
     hold: str = ""
     """Why neither it nor its children can start."""
     after: list[str] = field(default_factory=list)
@@ -87,6 +90,7 @@ def normalise(record: Record, *, is_lenient: bool = False, has_blockers: bool = 
     names = {compact(each.key): name for each in fields.of(Meaning.ID) if (name := scalar(each.value))}
     kinds = [each.label for each in fields.of(Meaning.KIND) if each.label]
     groups = [kind for kind in kinds if kind.lower() in _GROUPS]
+    is_called_epic = _is_called_epic(fields, title)
     own_id = next(iter(names.values()), "")
     return Task(
         Item(record.line, ""),
@@ -103,7 +107,8 @@ def normalise(record: Record, *, is_lenient: bool = False, has_blockers: bool = 
         links=links,
         parts=parts,
         is_group=bool(groups),
-        is_group_if_parent=any(kind.lower() in _GROUPS_IF_PARENTS for kind in kinds) or _is_labelled_epic(fields),
+        is_group_if_parent=any(kind.lower() in _GROUPS_IF_PARENTS for kind in kinds) or is_called_epic,
+        is_called_epic=is_called_epic,
         hold="deferred" if status.progress is Progress.DEFERRED else "",
     )
 
@@ -141,9 +146,9 @@ def scalar(value: object) -> str:
     return "" if isinstance(value, bool) or not isinstance(value, str | int) else str(value).strip()
 
 
-def _is_labelled_epic(fields: Fields) -> bool:
+def _is_called_epic(fields: Fields, title: str) -> bool:
     labels = (each.text for each in fields.all if compact(each.key) in ("labels", "label", "tags"))
-    return any(_EPIC_LABEL.search(text) for text in labels)
+    return bool(_EPIC_TITLE.match(title)) or any(_EPIC_LABEL.search(text) for text in labels)
 
 
 def _records(part: Field, line: int) -> list[Record]:
