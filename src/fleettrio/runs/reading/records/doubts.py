@@ -30,6 +30,8 @@ _ORDER = re.compile(
 _RELATION = re.compile(r"\b(?:parents?|child|children|belongs|requires|needs|next|prev|previous)\b")
 """Words that state a parent or an order if the field has the ids of records."""
 _STATE = re.compile(r"\b(?:status|state|done|completed?|completion|finished|progress)\b")
+_PARTICIPLE = re.compile(r"(?:\w+ )?(?!required|needed|enabled|recommended)(?:\w+ed|built|written|made|met|live)")
+"""The name of a tick for something that has happened, such as "built" or "is tested"."""
 _REMARK = re.compile(
     r".*\b(?:count|reasons?|notes?|summary|criteria|when|definition|signal|promise|target|estimated?|expected)\b.*"
     r"|(?:sort|display|child|day|sub issue sort|external|package|npm|python|library|tech\w*) (?:order|dependencies)"
@@ -74,9 +76,9 @@ def check_fields(tasks: list[Task], index: Index, *, is_ordered: bool) -> None:
         if task.state != "open":
             continue
         check_names(task)
-        for field in task.fields.of(Meaning.OTHER, Meaning.SPRINT):
-            if not has_state(task.fields) and _may_be_state(field):
-                raise unreadable(task.line, field.key, "what may be a state")
+        if not has_state(task.fields):
+            _check_stateless(task)
+        for field in task.fields.of(Meaning.OTHER, Meaning.SPRINT, Meaning.LABELS):
             if not is_ordered and _holds_order(field.value):
                 raise unreadable(task.line, field.key, "what may be an order")
             if not is_ordered and not task.position and len(tasks) > 1 and _holds_tasks(field):
@@ -137,6 +139,17 @@ def check_beside(beside: Record, tasks: list[Task], index: Index, *, is_ordered:
             raise Unclear(beside.line, problem, "state that in each task")
 
 
+def _check_stateless(task: Task) -> None:
+    """Refuse to send a record whose state may be in an unknown field, or in a label such as "status: done"."""
+    for field in task.fields.of(Meaning.OTHER, Meaning.SPRINT):
+        if _may_be_state(field):
+            raise unreadable(task.line, field.key, "what may be a state")
+    for label in task.fields.labels:
+        name, _, word = label.rpartition(":")
+        if _may_be_state(Field(name or "label", word.strip())):
+            raise Unclear(task.line, f"starts a record whose label {shorten(label, 80)!r} may be a state", "remove it")
+
+
 def _may_be_state(field: Field) -> bool:
     name, value = spaced(field.key), unwrapped(field.value)
     if _REMARK.fullmatch(name) or _ELSEWHERE.fullmatch(name):
@@ -151,6 +164,8 @@ def _may_be_state(field: Field) -> bool:
         return False
     # The name may say it, as in "shipped": true.
     if says_done(name) or says_done(field.text) or _FOREIGN_DONE.fullmatch(field.text.lower()):
+        return True
+    if _PARTICIPLE.fullmatch(name) and field.text.lower() in ("true", "yes", "y", "x"):
         return True
     is_word = len(field.text.split()) <= 3
     is_named = _STATE.search(name) or meaning_of(field.key) in _STATES

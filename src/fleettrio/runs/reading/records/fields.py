@@ -38,6 +38,8 @@ class Meaning(Enum):
     """The parts of one task."""
     TASKS = auto()
     """The tasks of a phase or another group."""
+    LABELS = auto()
+    """Which may stand for any other field, as "phase-2" and "status: done" do."""
     OTHER = auto()
 
 
@@ -84,6 +86,7 @@ _NAMES = {
         epic key, epic link, epic name, custom field epic link""",
     Meaning.SUBTASKS: "subtasks, sub issues, sub items, children, child ids, checklist",
     Meaning.TASKS: "tasks, todos, stories, user stories, issues, tickets, items, work items, features, epics, phases",
+    Meaning.LABELS: "labels, label, tags",
 }
 _PARENT_ID = re.compile(r"parent\w*(?:id|key|number|name|title|url)")
 _INNER = ("fields", "properties", "node", "content")
@@ -155,6 +158,13 @@ class Fields:
     def of(self, *meanings: Meaning) -> list[Field]:
         """Return the fields that have these meanings, with the preferred names first."""
         return [field for meaning in meanings for field in self._by_meaning.get(meaning, ())]
+
+    @property
+    def labels(self) -> list[str]:
+        """The labels, of which a cell may have several."""
+        values = (unwrapped(field.value) for field in self.of(Meaning.LABELS))
+        each_value = (each for value in values for each in (value if isinstance(value, list) else [value]))
+        return [name.strip() for each in each_value for name in re.split(r"[,;|\n]", Field("", each).label)]
 
 
 def is_task(keys: Iterable[str], *, is_listed: bool = False) -> bool:

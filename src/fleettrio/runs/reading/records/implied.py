@@ -1,9 +1,10 @@
-"""Take positions from numbered sprints or titles, in a file that has no field for them.
+"""Take positions from numbered sprints, labels or titles, in a file that has no field for them.
 
 These are weaker than phases. A record without a number comes last, and one that is left out holds nothing back.
 """
 
 import re
+from collections.abc import Iterator
 
 from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.records.fields import Meaning, compact, is_filled
@@ -12,9 +13,10 @@ from fleettrio.runs.reading.records.states import Progress, progress_of
 from fleettrio.runs.reading.records.tasks import IN_TITLE, Task, scalar
 
 _NUMBER = r"(\d{1,9}(?:\.\d{1,9})*)"
-_PERIOD = r"sprint|iteration|cycle|week|milestone|release|wave"
-_SPRINT = re.compile(rf"(?i)(?:(?:{_PERIOD})[ _#-]*|^[a-z]*[ _#-]?){_NUMBER}")
-"""A name such as "2", "v1.2" or "Shop Sprint 2"."""
+_PERIOD = r"sprint|iteration|cycle|week|milestone|release|wave|phase|stage"
+_SPRINT = re.compile(rf"(?i)(?:(?:{_PERIOD})[\W_]*|^(?!.*\d{{4}}))[a-z]?{_NUMBER}")
+"""A name such as "2", "v1.2" or "Shop Sprint 2", but no date."""
+_LABEL = re.compile(rf"(?i)(?:{_PERIOD})[\W_]*[a-z]?\d")
 _TITLE = re.compile(rf"(?i)\[?(?:(?:{_PERIOD}|story|task|part|day) ?|[mst]|(?=\d+[.:)])){_NUMBER}\b")
 """A start such as "Story 1.2", "M1" or "3.". "AB-12" is an id, and "P1" a priority."""
 _LAST = "999999999"
@@ -29,19 +31,27 @@ def imply_positions(tasks: list[Task], leaves: list[Task]) -> None:
 
 
 def _by_sprints(tasks: list[Task], leaves: list[Task]) -> tuple[str, dict[str, str]] | None:
-    by_id = {task.id: task for task in tasks}
     ready = [task for task in leaves if task.state == "open"]
-    for key in dict.fromkeys(field.key for task in tasks for field in task.fields.of(Meaning.SPRINT)):
-        names = {task.id: _sprint(task, key, by_id) for task in leaves}
+    for key, names in _sprints(tasks, leaves):
+        if len({names[task.id] for task in ready} - {""}) < 2:
+            continue
         # Jira also lists the earlier sprints, which did not finish the record.
         numbers = {each: "".join(_SPRINT.findall(name)[-1:]) for each, name in names.items()}
-        if len({numbers[task.id] for task in ready} - {""}) < 2:
-            continue
-        for task in ready:
-            if names[task.id] and not numbers[task.id]:
-                raise unreadable(task.line, key, f"{shorten(names[task.id], 80)!r}, which has no number")
-        return key, numbers
+        unnumbered = next((task for task in ready if names[task.id] and not numbers[task.id]), None)
+        if not unnumbered:
+            return key, numbers
+        if not any(task.after for task in tasks):
+            name = shorten(names[unnumbered.id], 80)
+            raise unreadable(unnumbered.line, key, f"{name!r}, whose place in the order is not clear")
     return None
+
+
+def _sprints(tasks: list[Task], leaves: list[Task]) -> Iterator[tuple[str, dict[str, str]]]:
+    """Yield each field that may name sprints, with the name for each leaf."""
+    by_id = {task.id: task for task in tasks}
+    for key in dict.fromkeys(field.key for task in tasks for field in task.fields.of(Meaning.SPRINT)):
+        yield key, {task.id: _sprint(task, key, by_id) for task in leaves}
+    yield "labels", {task.id: next(filter(_LABEL.match, task.fields.labels), "") for task in leaves}
 
 
 def _sprint(task: Task, key: str, by_id: dict[str, Task]) -> str:

@@ -18,7 +18,7 @@ _GROUPS = ("epic", "initiative", "molecule")
 """The kinds of records that only stand for others."""
 _GROUPS_IF_PARENTS = ("feature", "milestone", "phase", "theme", "section", "project", "summary")
 """The kinds that are work of their own only if nothing is below them."""
-_EPIC_LABEL = re.compile(r"(?im)(?:^|[,;:]) ?epic *(?:$|[,;])")
+_EPIC_LABEL = re.compile(r"(?i)(?:.*[:/])?\W*epic")
 _EPIC_TITLE = re.compile(r"(?i)\W*epic[ -]?[\d.]*(?:[:\]]| [-–—] )")
 _NUMBERED = re.compile(r"(?i)(?:step|phase|stage)[ _-]?\d{1,9}(?:\.\d{1,9})*")
 
@@ -147,8 +147,7 @@ def scalar(value: object) -> str:
 
 
 def _is_called_epic(fields: Fields, title: str) -> bool:
-    labels = (each.text for each in fields.all if compact(each.key) in ("labels", "label", "tags"))
-    return bool(_EPIC_TITLE.match(title)) or any(_EPIC_LABEL.search(text) for text in labels)
+    return bool(_EPIC_TITLE.match(title)) or any(map(_EPIC_LABEL.fullmatch, fields.labels))
 
 
 def _records(part: Field, line: int) -> list[Record]:
