@@ -50,7 +50,14 @@ EVERYDAY = [
 PROTECTED = (".pre-commit-config.yaml", ".husky/pre-commit", ".vscode/settings.json", ".npmrc")
 """Claude Code asks about these in every mode but one."""
 HELPERS = ("apiKeyHelper", "awsAuthRefresh", "awsCredentialExport", "gcpAuthRefresh", "otelHeadersHelper")
-REFUSALS = ("ermission denied", "EACCES", "PermissionDenied", "Failed to write file")
+REFUSALS = (
+    "ermission denied",
+    "EACCES",
+    "PermissionDenied",
+    "Failed to write file",
+    "Unable to read",
+    "Unable to write",
+)
 LOCAL = ".claude/settings.local.json"
 
 
@@ -264,8 +271,9 @@ def test_an_agents_changes_to_its_clients_folder_do_not_last(client, mode):
         desk = new_desk(net, client)
         desk.write(f"{folders[client]}/AGENTS.md", "marker-of-mine")
         desk.sh("mkdir -p .local/share/uv .local/share/opencode; touch .local/share/opencode/old .codex/old")
-        # `codex --version`, which runs outside the boundary, leaves a lock in its `tmp`.
-        files = "find .codex .config/opencode .local/share/opencode -type f -not -path '.codex/tmp/*'"
+        # `--version` runs outside the boundary. Codex then leaves a lock in its `tmp`, and opencode writes its log.
+        of_version = "-path '.codex/tmp/*' -o -name opencode.log"
+        files = f"find .codex .config/opencode .local/share/opencode -type f -not '(' {of_version} ')'"
         digest = f"{files} | sort | xargs sha256sum"
         before = desk.sh(digest).text
         plant = "for f in AGENTS.md AGENTS.override.md; do printf marker-of-%s planted > $d/$f; done; rm -f $d/old"
