@@ -4,6 +4,7 @@ These are weaker than phases. A record without a number comes last, and one that
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Iterator
 
 from fleettrio._util.answers import shorten
@@ -17,8 +18,8 @@ _PERIOD = r"sprint|iteration|cycle|week|milestone|release|wave|phase|stage"
 _SPRINT = re.compile(rf"(?i)(?:(?:{_PERIOD})[\W_]*|^(?!.*\d{{4}}))[a-z]?{_NUMBER}")
 """A name such as "2", "v1.2" or "Shop Sprint 2", but no date."""
 _LABEL = re.compile(rf"(?i)(?:{_PERIOD})[\W_]*[a-z]?\d")
-_TITLE = re.compile(rf"(?i)\[?(?:(?:{_PERIOD}|story|task|part|day) ?|[mst]|(?=\d+[.:)])){_NUMBER}\b")
-"""A start such as "Story 1.2", "M1" or "3.". "AB-12" is an id, and "P1" a priority."""
+_TITLE = re.compile(rf"(?i)\[?(?!bug|issue|ticket)([a-z]+ |[mst]|){_NUMBER}\b")
+"""A start such as "Month 2:", "M1:", "3." or "Story 1.2". "AB-12" and "Bug 7" are ids, and "P1" is a priority."""
 _LAST = "999999999"
 
 
@@ -68,7 +69,12 @@ def _sprint(task: Task, key: str, by_id: dict[str, Task]) -> str:
 def _by_titles(tasks: list[Task], leaves: list[Task]) -> tuple[str, dict[str, str]] | None:
     if any(task.after for task in tasks):  # the numbers are then only names
         return None
-    numbers = {task.id: found[1] if (found := _TITLE.match(task.title)) else "" for task in leaves}
-    is_usual = 2 * sum(map(bool, numbers.values())) > len(numbers)
-    has_several = len({*numbers.values()} - {""}) > 1
-    return (IN_TITLE, numbers) if is_usual and has_several else None
+    by_word = defaultdict[str, dict[str, str]](dict)
+    for task in leaves:
+        if found := _TITLE.match(task.title):
+            by_word[found[1].lower()][task.id] = found[2]
+    for numbers in by_word.values():
+        is_usual = 2 * len(numbers) > len(leaves)
+        if is_usual and len({*numbers.values()}) > 1:
+            return IN_TITLE, {task.id: numbers.get(task.id, "") for task in leaves}
+    return None
