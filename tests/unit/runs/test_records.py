@@ -138,7 +138,11 @@ def test_a_stated_order_is_kept(text):
         ("Title\nC\nStory 1.1 B\nStory 0.2 A", {"Story 0.2 A": [], "Story 1.1 B": [1], "C": [2]}),
         ("Title\nM1: B\nM1: C\nM0: A", {"M0: A": [], "M1: B": [1], "M1: C": [1]}),
         ("Title\nMonth 2 - B\nMonth 1 - A", {"Month 1 - A": [], "Month 2 - B": [1]}),
-        ("Title\nAdd 2 pages\nFix 1 test", {"Add 2 pages": [], "Fix 1 test": []}),
+        ("Title\nAdd 2 pages\nAdd 1 test", {"Add 2 pages": [], "Add 1 test": []}),
+        ("Title,After\nM2: B,\nM1: A,", {"M2: B": [], "M1: A": []}),
+        ("Title\nD2-1 C\nD1-10 B\nD1-9 A", {"D1-9 A": [], "D1-10 B": [1], "D2-1 C": [2]}),
+        ("Title,Priority\nB,2\nA,1\nC,3\nD,4", {"A": [], "B": [1], "C": [2], "D": [3]}),
+        ("Title,Priority\nA,1\nB,2\nC,2\nD,4", {"A": [], "B": [], "C": [], "D": []}),
         ("Title\nP2: B\nP1: A", {"P2: B": [], "P1: A": []}),
         ("Title\nStep 2: B\nC\nStep 1: A", {"C": [], "Step 1: A": [], "Step 2: B": [2]}),
         (
