@@ -143,6 +143,7 @@ def test_a_stated_order_is_kept(text):
         ("Title\nD2-1 C\nD1-10 B\nD1-9 A", {"D1-9 A": [], "D1-10 B": [1], "D2-1 C": [2]}),
         ("Title,Priority\nB,2\nA,1\nC,3\nD,4", {"A": [], "B": [1], "C": [2], "D": [3]}),
         ("Title,Priority\nA,1\nB,2\nC,2\nD,4", {"A": [], "B": [], "C": [], "D": []}),
+        ("Title,Status,Needs\nA,,\nB,Blocked by access,A\nC,Blocked by dependencies,A", {"A": [], "C": [1]}),
         ("Title\nP2: B\nP1: A", {"P2: B": [], "P1: A": []}),
         ("Title\nStep 2: B\nC\nStep 1: A", {"C": [], "Step 1: A": [], "Step 2: B": [2]}),
         (
@@ -228,6 +229,7 @@ def test_a_subtask_without_a_field_for_its_parent_is_named():
         ("Title,Release\nA,Q4 2026\nB,Q1 2027", "'Release'"),
         ("Title,Labels\nA,web;status:todo\nB,web;status:done", "'status:done'"),
         ("Title,Labels\nShop,epic\nTable,web", "an epic"),
+        ("Title,Labels\nA,User Story\na,Task\nB,User Story\nb,Task", "a story"),
         ("Title\nEpic: Shop\nTable", "an epic"),
         ("Number,Title,Body\n1,A,\n2,B,**Depends on:** #1", "'Body'"),
         ("Title,Body\nA,\nB,It builds on #1", "'Body'"),

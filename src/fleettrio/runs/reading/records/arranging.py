@@ -1,5 +1,7 @@
 """Apply the rules of order that all formats share to the normalised records of a file."""
 
+import itertools
+
 from fleettrio._util.answers import shorten
 from fleettrio.runs.reading.graph import warning
 from fleettrio.runs.reading.records.doubts import check_beside, check_fields, check_texts
@@ -33,6 +35,7 @@ def arrange(tasks: list[Task], source: TaskList, *, is_sequence: bool = False) -
     if not (has_phases or any(task.after for task in tasks)):
         _check_groups(tasks)
     _check_epics(tasks)
+    _check_stories(tasks)
     if not is_ordered:
         check_texts(tasks, index)
     check_fields(tasks, index, is_ordered=is_ordered)
@@ -86,6 +89,21 @@ def _check_epics(tasks: list[Task]) -> None:
     has_orphans = any(not (task.is_called_epic or task.parents) for task in ready)
     if epics and has_orphans:
         raise Unclear(epics[0].line, "starts an epic, and no field says which records are part of it", "remove it")
+
+
+def _check_stories(tasks: list[Task]) -> None:
+    """Refuse to send stories beside their tasks, where only the order of the rows says what belongs together."""
+    if any(task.parents for task in tasks):
+        return
+    stories = [(task, below) for task, below in itertools.pairwise(tasks) if _is_one_of(task, "story", "userstory")]
+    is_outline = len(stories) > 1 and all(_is_one_of(below, "task", "subtask") for _, below in stories)
+    if is_outline and any(story.state == "open" for story, _ in stories):
+        problem = "starts a story, and no field says which of the tasks below are part of it"
+        raise Unclear(stories[0][0].line, problem, "name the parent of each task")
+
+
+def _is_one_of(task: Task, *kinds: str) -> bool:
+    return any(compact(name) in kinds for name in (task.kind, *task.fields.labels))
 
 
 def _forget_absent(tasks: list[Task]) -> list[str]:

@@ -36,13 +36,16 @@ _DONE = (
     r"done|completed?|finished|closed|resolved|merged|fixed|implemented|shipped|released|deployed|delivered|verified"
     rf"|passed|passing|succeeded|[✓✔✅☑]|{_WITHDRAWN}"
 )
+_BLOCKED = r"blocked((by|on)?(dep|task|prereq|.*\d).*)?"
+"""By other records. Anything else, as in "blocked by access", needs a person."""
 _WORDS = {
     # Task Master sets `review` once the work is there.
     Progress.FINISHED: rf"{_DONE}|review|pass|x",
     Progress.DEFERRED: r"deferred|postponed|(on)?hold|paused|parked|icebox|later|someday|future|ideas?|draft|triage",
     Progress.WAITING: r"a?waiting.*|stuck|hooked|needs(info|input|triage)|(in|under|needs|pending|readyfor|readyto|to)?"
-    r"(code|peer|pr)?(review(ing)?|qa|uat|test(ing)?|verification|verify|approval)",
-    Progress.BLOCKED: r"blocked(by.*|on.*)?",
+    r"(code|peer|pr)?(review(ing)?|qa|uat|test(ing)?|verification|verify|approval)"
+    rf"|(?!{_BLOCKED}$)blocked.+",
+    Progress.BLOCKED: _BLOCKED,
     Progress.OPEN: r"open(ed)?|reopened|new|created|pending|todos?|tobedone|(sprint|product)?backlog|queued|planned"
     r"|planning|proposed|approved|committed|assigned|available.*|(up)?next(up)?|ready((for|to)(dev\w*|work|start|do))?"
     r"|selectedfordevelopment|(not|notyet|un)?started|inprogress|inprocess|indev\w*|indeterminate|doing|active|ongoing"
