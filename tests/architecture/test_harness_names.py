@@ -9,8 +9,8 @@ from fleettrio.integrations.harnesses.headless import HEADLESS_CLIENTS
 from tests.architecture.sources import nodes, package
 
 EXEMPT = ("integrations/", "testing/", "bench/", "demo/")
-PROGRAM_USERS = {"transports/codex_queue.py": {"codex"}, "transports/http.py": {"opencode"}}
-"""Transports that speak one program's protocol, and use its name as an executable or a default user name."""
+PROGRAM_USERS = {"transports/codex_queue.py": {"codex"}}
+"""Transports that speak one program's protocol, and use its name as an executable."""
 PROGRAM_USERS |= {f"acp/headless/{client}.py": {client} for client in HEADLESS_CLIENTS}  # and the adapter's drivers
 
 

@@ -52,6 +52,8 @@ def test_a_conversation_with_an_unreported_prompt_is_not_cleared(client):
 def test_the_reply_to_an_unreported_prompt_is_withheld(client):
     first, second = word(), word()
     step = client.shell("true") if client.harness in ("claude", "pi") else "SAY more"  # a prompt joins after this
+    if client.harness == "opencode":  # after an answer, a prompt gets a turn of its own
+        step = client.call("glob", pattern="*")
     script = f"HOLD {first} {step}"
     # Before its first output, Claude Code would restart a typed turn with the prompt, rather than queue that.
     task = client.send(client.shell(f"echo {script}") if client.harness == "claude" else script)

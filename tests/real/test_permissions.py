@@ -48,7 +48,10 @@ class TestEachClient:
         operator, client = session
         client.wait_status("idle")
         path, filler = client.work / word(), f"{'word ' * 20}\n" * (1_400 if is_cut else 200)
-        task = operator.send(client.shell(f"cat > {path}.txt <<'END'\n{filler}END\ntouch {path}"))
+        script = client.shell(f"cat > {path}.txt <<'END'\n{filler}END\ntouch {path}")
+        if is_cut and client.harness == "opencode":  # it refuses a command of that length without asking
+            script = client.call("shell", note=filler, command=f"touch {path}")
+        task = operator.send(script)
         operator.wait_dialog(f"touch {path}")
         if is_cut:
             assert (operator.host.cli("approve", AGENT).code, path.exists()) == (3, False)

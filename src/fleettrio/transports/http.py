@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 MAX_RESPONSE_BYTES: Final = 1024 * 1024
 CALL_LIMIT_S: Final = 5.0
+PROMPT_LIMIT_S: Final = 25.0
+"""opencode responds to a prompt only once it has loaded its plugins, and their hooks have run."""
 
 TURN_S: Final = 10.0
 POLL_S: Final = 0.05
@@ -51,11 +53,13 @@ class _Unavailable(FleetTrioError):
     """The server or session does not exist, or the server rejected the request."""
 
 
-async def _call(server: str, method: str, path: str, headers: dict[str, str], content: bytes) -> tuple[int, bytes]:
+async def _call(
+    server: str, method: str, path: str, headers: dict[str, str], content: bytes, limit_s: float
+) -> tuple[int, bytes]:
     """Send one request, and return the response's status and body. A cancelled request may still have been sent."""
     url, fields, body = f"http://{server}", [("host", server), *headers.items()], bytearray()
     try:
-        with trio.move_on_after(CALL_LIMIT_S) as scope:
+        with trio.move_on_after(limit_s) as scope:
             async with (
                 httpcore2.AsyncConnectionPool() as pool,
                 pool.stream(method, url + path, headers=fields, content=content or None) as response,
@@ -73,7 +77,7 @@ async def _call(server: str, method: str, path: str, headers: dict[str, str], co
     if len(body) > MAX_RESPONSE_BYTES:
         raise ResponseError(f"the response from {url} is larger than {MAX_RESPONSE_BYTES} bytes")
     if scope.cancelled_caught:
-        raise ResponseError(f"the server at {url} did not respond within {CALL_LIMIT_S:g} s")
+        raise ResponseError(f"the server at {url} did not respond within {limit_s:g} s")
     return response.status, bytes(body)
 
 
@@ -259,7 +263,8 @@ class HttpTransport:
         headers = {"connection": "close", "accept": "application/json", **self._auth}
         if data:
             headers["content-type"] = "application/json"
-        return self._decode(*await _call(self._address, method, path, headers, data), path)
+        limit_s = PROMPT_LIMIT_S if path == f"{self._path}/prompt" else CALL_LIMIT_S
+        return self._decode(*await _call(self._address, method, path, headers, data, limit_s), path)
 
     def _decode(self, status: int, body: bytes, path: str) -> Any:
         match status:
