@@ -272,8 +272,6 @@ class Model(ThreadingHTTPServer):
     def decide(self, request):
         """Return (final message, tool, arguments), or None for an API error."""
         tools = tool_names(request)
-        if OPENCODE_SUMMARY.search("".join(new_input(request))):
-            return "## Objective\nsummary", "", {}
         if not tools:  # a side request, such as the session title
             return "title", "", {}
         text = "\n".join(new_input(request))
@@ -313,6 +311,11 @@ def classify(request):
     return is_review and ("", "respond_in_schema", {"shouldBlock": False})
 
 
+def summarise(request):
+    """Return a summary, if this is the request of opencode's compaction."""
+    return OPENCODE_SUMMARY.search("".join(new_input(request))) and ("## Objective\nsummary", "", {})
+
+
 def call(tools, tool, arguments):
     offered = [one for one in tools if one == tool or one.endswith(f"__{tool}")]
     offered += [tool] if tool in DEFERRED and "ToolSearch" in tools else []
@@ -348,7 +351,7 @@ class Handler(BaseHTTPRequestHandler):
             status, body, headers = refused
             self._answer(json.dumps(body).encode(), "application/json", status, headers=headers)
             return
-        decision = classify(asked) or self.server.decide(asked)
+        decision = classify(asked) or summarise(asked) or self.server.decide(asked)
         if decision is None:
             error = {"type": "error", "error": {"type": "invalid_request_error", "message": "scripted failure"}}
             self._answer(json.dumps(error).encode(), "application/json", 400)

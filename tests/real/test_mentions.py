@@ -196,7 +196,8 @@ def test_by_stream_json():
 
 @pytest.mark.parametrize("harness", CLIENTS)
 def test_by_a_command(harness):
-    script = f'{harness} {CLIENTS[harness].headless or "-p"} "$(cat)" | fleettrio reply $FLEETTRIO_MSG_ID -'
+    options = f"{CLIENTS[harness].headless or '-p'} {CLIENTS[harness].own_server}"
+    script = f'{harness} {options} "$(cat)" | fleettrio reply $FLEETTRIO_MSG_ID -'
 
     def send(body, answer):
         code, ((text, _),) = client.send(body).result()

@@ -177,9 +177,7 @@ class LaunchRunner:
             entity = msgspec.structs.replace(entity, target=launched.target, tty=launched.tty, pid=launched.pid)
             await self._until_ready(row, entity, spec.profile)
             now = executor.clock.now().wall
-            entity = msgspec.structs.replace(
-                entity, status="idle", since=now, shown=False, wakes=True, session=session
-            )
+            entity = msgspec.structs.replace(entity, status="idle", since=now, shown=False, wakes=True, session=session)
             reported = executor.gateway.roster.entities.get(entity.gid, entity)  # by its hooks, while it started
             entity = msgspec.structs.replace(entity, conversation=reported.conversation, fresh=spec.profile.fresh)
             is_attached, call = True, executor.calls.new()
