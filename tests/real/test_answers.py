@@ -14,10 +14,10 @@ TERMINALS = ["claude", "codex", "opencode", "pi", "copilot", "qwen"]
 ROUTES = [*TERMINALS, "claude-stream", *(f"{name} through ACP" for name in PROGRAMS)]
 CONTINUE = [
     *("claude", "claude-stream", "opencode", "qwen"),
-    *(f"{name} through ACP" for name in ("claude-acp", "copilot", "qwen")),
+    *(f"{name} through ACP" for name in ("claude-acp", "copilot", "opencode", "qwen")),
 ]
 """The clients that ask the model to go on after the token limit, and keep both pieces."""
-SILENT = ["qwen", "qwen through ACP", "gemini through ACP", "opencode through ACP"]
+SILENT = ["qwen", "qwen through ACP", "gemini through ACP"]
 """Those that give no sign of having stopped at it."""
 
 

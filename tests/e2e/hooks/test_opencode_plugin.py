@@ -54,7 +54,7 @@ class OpenCode:
         lines = self._output.read_bytes().split(b"\n")[:-1] if self._output.exists() else []
         return [json.loads(line) for line in lines]
 
-    def _feed(self, **line):
+    def feed(self, **line):
         """Pass an event or a prompt to the plugin, and return the texts that it adds to the session."""
         self._count += 1
         with self._input.open("a") as file:
@@ -63,12 +63,12 @@ class OpenCode:
         return found[0]["added"]
 
     def emit(self, kind, **data):
-        self._feed(type=kind, data={"sessionID": self.session, **data})
+        self.feed(type=kind, data={"sessionID": self.session, **data})
 
     def queue(self, text):
         """Submit a prompt that the model does not get yet. Return its id, and the texts that the plugin adds."""
         message = next(self._ids)
-        added = self._feed(prompt=text, sessionID=self.session, messageID=message)
+        added = self.feed(prompt=text, sessionID=self.session, messageID=message)
         self.emit("session.inbox.enqueued", inboxID=message, item={"type": "user", "payload": {"text": text}})
         return message, added
 
@@ -147,17 +147,28 @@ def test_response_that_did_not_stop_is_no_answer(host, worker, task, finish):
     assert (result.code, result.json()["replies"]) == (3, [])
 
 
-def test_answer_follows_a_background_subagent(host, worker, task):
-    worker.emit("session.tool.success", id="call_1", metadata={"sessionID": "child", "status": "running"})
+@pytest.mark.parametrize("goes_idle", [True, False])
+def test_answer_follows_a_background_subagent(host, worker, task, goes_idle):
+    worker.emit("session.tool.success", id="call_1", metadata={"sessionID": task, "status": "running"})
     worker.respond("Started.")
-    worker.emit("session.execution.succeeded")
-    notification = {"type": "synthetic", "payload": {"text": "done", "metadata": {"childID": "child"}}}
-    worker.emit("session.inbox.enqueued", inboxID="msg_end", item=notification)
-    worker.emit("session.inbox.delivered", inboxID="msg_end")
+    if goes_idle:
+        worker.emit("session.execution.succeeded")
+    notification = {"type": "synthetic", "payload": {"text": "done", "metadata": {"childID": task}}}
+    worker.emit("session.inbox.enqueued", inboxID=f"msg_{task}", item=notification)
+    worker.emit("session.inbox.delivered", inboxID=f"msg_{task}")
     worker.respond("Finished.")
     worker.emit("session.execution.succeeded")
     (reply,) = host.ok("wait", task, "--json").json()["replies"]
-    assert reply["text"].startswith("Finished.")
+    assert (reply["text"].startswith("Finished."), "Started." in reply["text"]) == (True, True), "the first is progress"
+
+
+def test_prompt_that_opencode_never_queued_does_not_hold_later_turns(host, start):
+    agent = start("oc-lost")
+    agent.feed(prompt="with a missing file", sessionID=agent.session, messageID="msg_lost")
+    agent.prompt("without it")
+    agent.respond("Done.")
+    agent.emit("session.execution.succeeded")
+    assert status(host, "oc-lost") == "idle"
 
 
 def test_status_follows_permissions_and_interrupts_but_ignores_subagents(host, start):

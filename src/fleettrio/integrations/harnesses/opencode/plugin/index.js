@@ -6,8 +6,8 @@
 // time, in order.
 //
 // A turn begins with an input and is identified by it. It lasts until the session stops, or until the model has
-// answered and gets another prompt. A prompt that is submitted during a turn is reported only when the model gets it,
-// because the user can still withdraw it.
+// answered and gets another prompt, or the result of background work. A prompt that is submitted during a turn is
+// reported only when the model gets it, because the user can still withdraw it.
 
 import { spawn } from "node:child_process"
 
@@ -36,7 +36,7 @@ const newSession = (id, parent) => ({
 
 const newTurn = (id) => ({
   id,
-  hasBegun: false, // the model has got its first input
+  hasBegun: false, // the model has begun to respond
   prompts: [],
   words: "", // the text of the model's latest response
   finish: undefined, // why that response ended; undefined while it streams, and after it broke off
@@ -107,6 +107,7 @@ const setup = async (opencode) => {
 
     "session.step.started": ({ turn }) => {
       if (!turn) return
+      turn.hasBegun = true
       // opencode has the model continue a response that was cut or broke off. The parts are one answer.
       const isContinued = turn.finish === undefined || turn.finish === "length"
       if (!isContinued) turn.words = ""
@@ -187,26 +188,25 @@ export default { id: ID, setup }
 const receive = async (session, id) => {
   const input = session.inputs.get(id)
   session.inputs.delete(id)
-  if (session.turn?.id === id) {
-    session.turn.hasBegun = true
-    return
-  }
+  if (session.turn?.id === id) return
   if (input?.type === "synthetic") return receiveNotification(session, id, input.payload.metadata)
   // An input that was queued before the plugin was loaded has no known text, and so counts as the user's.
   if (input && input.type !== "user") return
   if (session.turn?.finish === "stop") await endTurn(session, "session.idle")
-  session.turn ??= { ...newTurn(id), hasBegun: true }
+  session.turn ??= newTurn(id)
   await reportPrompt(session, "queued.message", input?.payload.text ?? "")
 }
 
 const receiveNotification = async (session, id, metadata) => {
   const work = metadata?.shellID ?? metadata?.childID ?? metadata?.jobID
+  // The work may be another task's, so the response to it must not replace this turn's answer.
+  if (session.work.has(work) && session.turn?.finish === "stop") await endTurn(session, "session.idle")
   const ended = session.work.delete(work) ? [work] : []
   if (session.turn) {
     session.turn.ended.push(...ended)
     return
   }
-  session.turn = { ...newTurn(id), hasBegun: true, prompts: [{ ended }] }
+  session.turn = { ...newTurn(id), prompts: [{ ended }] }
   await tell("notification", session, { prompt: NOTIFICATION, work: { ended } })
 }
 
