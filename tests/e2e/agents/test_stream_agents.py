@@ -199,7 +199,7 @@ def test_opencode_session_without_a_pane_gets_messages_over_http(alpha: Host) ->
         sent = alpha.ok("send", "code", "please review", "--wait=delivered", "--timeout", "90s", "--json")
         assert [unframe(text) for text in server.turns] == ["please review"]
         assert view(alpha, sent.json()["messages"][0]["short"]).via == "http"
-        server.asking = ["per_1"]
+        server.asking = ["ses_1"]
         waiting = alpha.ok("send", "code", "and this", "--json").json()["messages"][0]["short"]
         wait_status_text(alpha, waiting, "permission")
         assert len(server.turns) == 1

@@ -152,8 +152,7 @@ class Setup:
         except ConfigError:
             for change in reversed(done):
                 write_dotfile(read_dotfile(change.file.path), change.file.data)
-            for change in reversed(changes):
-                _remove_empty(change.folders)
+            _remove_empty(folder for change in changes for folder in change.folders)
             if self._record is None:
                 self._undo_log.forget(harness)
             raise
@@ -205,8 +204,8 @@ class Setup:
                 saved.append(self._undo_log.save_edited(self.harness, path.name, data))
         for change in changes:
             write_dotfile(change.file, change.after)
-        for written in self._record.files if self._record else []:
-            _remove_empty(written.folders)
+        if self._record:
+            _remove_empty(folder for written in self._record.files for folder in written.folders)
         self._undo_log.forget(self.harness)
         return saved
 
@@ -224,7 +223,7 @@ def _is_complete(edit: Edit) -> bool:
 
 
 def _remove_empty(folders: Iterable[str]) -> None:
-    for folder in folders:
+    for folder in sorted(folders, reverse=True):  # each before its parent
         with contextlib.suppress(OSError):  # not empty, or already deleted
             Path(folder).rmdir()
 
