@@ -7,6 +7,7 @@ from fleettrio.integrations.harnesses import integration_of
 from fleettrio.testing.agents.room import until
 
 PROGRAM = """#!/bin/sh
+[ "$1" = --version ] && exit
 printf '%s\\n' "$OWN" "$FLEETTRIO_PI" "$@" > new && mv new seen
 read line
 """
