@@ -29,8 +29,6 @@ from fleettrio.integrations.harnesses.unattended import Unattended
 _NAME = "opencode"
 _OTHER_SETTINGS = "$HOME/.opencode $HOME/.claude/skills $OPENCODE_MODELS_PATH"
 _TERMINAL_SETTINGS = "cli.json"
-_FORMER_LOGINS = ("auth.json", "mcp-auth.json")
-"""fleettrio 0.7.0 copied these. A logout would no longer reach them."""
 
 
 def _prepare(session: Unattended, boundary: Boundary) -> Boundary:
@@ -42,8 +40,6 @@ def _prepare(session: Unattended, boundary: Boundary) -> Boundary:
     with copy.locked():
         make_folder(state / _NAME)
         copy.mirror(own_state / _NAME / "model.json", state / _NAME / "model.json")  # the last used model
-        for name in _FORMER_LOGINS:
-            copy.remove(copy.folder / name)
         _link_other_programs(own_data, data)
         _link_other_programs(own_state, state)
 
