@@ -9,7 +9,6 @@ import os
 import pwd
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -19,6 +18,7 @@ from pathlib import Path
 
 from fleettrio._util.environment import AUTOSTART, LOGIN_PROBLEM, decode_environment, session_environment
 from fleettrio._util.own_copy import COMMANDS, own_copy
+from fleettrio._util.process_groups import wait_or_kill
 
 _INTERACTIVE_LIMIT_S, _FALLBACK_LIMIT_S = 20.0, 5.0
 LOGIN_LIMIT_S = _INTERACTIVE_LIMIT_S + _FALLBACK_LIMIT_S
@@ -142,11 +142,4 @@ def _wait_for(argv: list[str], env: Mapping[str, str], stdin: Path, deadline: fl
     quiet = subprocess.DEVNULL
     with stdin.open("rb") as file:
         shell = subprocess.Popen(argv, stdin=file, stdout=quiet, stderr=quiet, env=env, cwd="/", start_new_session=True)
-    try:
-        return shell.wait(deadline - time.monotonic())
-    except subprocess.TimeoutExpired:
-        return None
-    finally:
-        if shell.poll() is None:
-            os.killpg(shell.pid, signal.SIGKILL)
-            shell.wait()
+    return wait_or_kill(shell, deadline - time.monotonic())

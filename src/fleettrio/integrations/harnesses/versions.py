@@ -7,11 +7,12 @@ from outside their packages. For the same reasons, an answer is not remembered.
 import contextlib
 import os
 import re
-import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 lazy import tempfile
+
+from fleettrio._util.process_groups import wait_or_kill
 
 _ANSWER_S = 20.0
 _MAX_OUTPUT_BYTES = 65_536
@@ -30,14 +31,7 @@ def _succeeds(argv: Sequence[str], env: Mapping[str, str], cwd: Path, output: in
     """Run a program without a terminal, so that a wrapper cannot wait for its user."""
     quiet = subprocess.DEVNULL
     program = subprocess.Popen(argv, stdin=quiet, stdout=output, stderr=quiet, env=env, cwd=cwd, start_new_session=True)
-    try:
-        return program.wait(_ANSWER_S) == 0
-    except subprocess.TimeoutExpired:
-        return False
-    finally:
-        if program.poll() is None:
-            os.killpg(program.pid, signal.SIGKILL)
-            program.wait()
+    return wait_or_kill(program, _ANSWER_S) == 0
 
 
 def _version_in(printed: str, client: str) -> str:
