@@ -359,10 +359,12 @@ def _draft(harness: Harness, screen: Screen) -> str | None:
 
 def _within_edge(edge: re.Pattern[str] | None, lines: tuple[str, ...]) -> tuple[str, ...]:
     """Cut the lines at the column where the last border ends."""
-    borders = filter(None, map(edge.search, reversed(lines))) if edge else iter(())
-    if (border := next(borders, None)) is None:
+    if edge is None:
         return lines
-    return tuple(line[: border.end()].rstrip() for line in lines)
+    for candidate in reversed(lines):
+        if border := edge.search(candidate):
+            return tuple(line[: border.end()].rstrip() for line in lines)
+    return lines
 
 
 def _trim_blank_lines(lines: tuple[str, ...]) -> tuple[str, ...]:

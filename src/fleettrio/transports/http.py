@@ -128,7 +128,8 @@ def parse_api(api: str) -> tuple[str, int, str]:
         host, port = url.hostname, url.port
     except ValueError as error:
         raise ConfigError([f"{api!r} is not a valid URL: {error}"], hint=hint) from error
-    if url.scheme != "http" or host not in _LOOPBACK_HOSTS or url.username or url.query or url.fragment:
+    has_extras = url.username or url.query or url.fragment
+    if url.scheme != "http" or host not in _LOOPBACK_HOSTS or has_extras:
         raise ConfigError([f"{api!r} is not a plain http:// URL of a server on this machine"], hint=hint)
     if (path := _SESSION_PATH.fullmatch(url.path)) is None:
         raise ConfigError([f"{api!r} does not contain a valid session id"], hint=hint)

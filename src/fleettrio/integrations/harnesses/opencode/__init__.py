@@ -8,8 +8,9 @@ from fleettrio.integrations.harnesses.record import Integration
 
 def _is_server(argv: list[str]) -> bool:
     """Return whether this is a server that terminals share. The private server of one terminal has `--stdio`."""
-    is_opencode = any("opencode" in arg.rpartition("/")[2] for arg in argv[:1])
-    return is_opencode and argv[1:2] == ["serve"] and "--stdio" not in argv
+    if argv[1:2] != ["serve"] or "--stdio" in argv:
+        return False
+    return "opencode" in argv[0].rpartition("/")[2]
 
 
 INTEGRATION = Integration(

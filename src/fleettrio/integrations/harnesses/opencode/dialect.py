@@ -46,11 +46,12 @@ class OpenCode(Dialect):
 
     def event_of(self, fields: Fields) -> HookEvent:
         event, reply, details = fields.text("event"), fields.text("reply"), fields.mapping("details")
-        error = Fields(fields.mapping("error") or {})
         kind = _EVENT_TYPES.get(event, EventType.OTHER)
+        error = Fields(fields.mapping("error") or {})
         failure = error.text("message") or error.text("type")
-        finish = fields.text("finish")
-        is_cut = kind is EventType.FAILED and finish == "length"  # opencode has given up on having it continued
+        outage = outage_in_error(error) if failure else None
+        dialog = "" if details is None else describe(fields.text("title"), details)
+        is_decidable = event == "permission.asked" and details is not None
         return HookEvent(
             kind=kind,
             name=event,
@@ -60,13 +61,13 @@ class OpenCode(Dialect):
             prompts=_prompts(fields),
             work=_work(fields),
             final_output=fields.text_or_none("words"),
-            problem=problem_of_finish(finish) if kind is EventType.TURN_ENDED or is_cut else failure,
-            outage=outage_in_error(error) if failure else None,
+            problem=_problem(kind, fields.text("finish"), failure),
+            outage=outage,
             is_new=event == "session.created",
             is_subagent=bool(fields.text("parent")),
             call=fields.text("id"),
-            dialog="" if details is None else describe(fields.text("title"), details),
-            is_decidable=event == "permission.asked" and details is not None,
+            dialog=dialog,
+            is_decidable=is_decidable,
             question=question_of(fields),
             is_allowed=reply != "reject" if reply else None,
         )
@@ -85,6 +86,15 @@ class OpenCode(Dialect):
 
     def decision(self, *, allow: bool, reason: str = "") -> bytes:
         return msgspec.json.encode({"response": "once" if allow else "reject"})
+
+
+def _problem(kind: EventType, finish: str, failure: str) -> str:
+    """Say why a turn has no whole answer, or return an empty string."""
+    if kind is EventType.TURN_ENDED:
+        return problem_of_finish(finish)
+    if kind is EventType.FAILED and finish == "length":  # opencode has given up on having the response continued
+        return problem_of_finish(finish)
+    return failure
 
 
 def _prompts(fields: Fields) -> tuple[Prompt, ...]:
