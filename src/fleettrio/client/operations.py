@@ -185,6 +185,8 @@ class Operations[M: BaseMessage[Any], K: BaseClaim[Any]]:
         """Reply to a message or message id, which also acknowledges it. A `Message` that is a question is answered."""
         attach, fields = split_options(options)
         if not isinstance(message, str) and message.is_question:
+            if fields:
+                raise TypeError(f"unexpected keyword arguments for an answer: {', '.join(fields)}")
             if attach:
                 text, hint = "an answer cannot have attachments; nothing was sent", "send them in a separate message"
                 raise CallFailed(text, hint=hint, reason="bad-request", exit_code=USAGE)

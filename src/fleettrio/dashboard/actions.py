@@ -36,6 +36,14 @@ class Action(msgspec.Struct, forbid_unknown_fields=True):
     files: Attachments | msgspec.UnsetType = msgspec.UNSET
     spawn: schema.Spawn | None = None
 
+    def unused_selector(self, request: str) -> str:
+        """Name a field that selects a recipient or a target, and that `request` would ignore."""
+        if self.to and request != "resend":
+            return "to"
+        if self.target and request in ("pause-all", "resume-all", "spawn"):
+            return "target"
+        return ""
+
 
 def _send(client: Client, action: Action) -> object:
     request = schema.Send(to=[action.target], body=action.text.encode(), key=action.key, files=action.files)

@@ -32,12 +32,15 @@ def make_app(daemon: Daemon, token: str) -> ASGIApp:
         return EventStream(daemon, topics_of(request.query_params))
 
     async def act(request: Request) -> Response:
-        handler = REQUESTS.get(request.method, {}).get(request.path_params["name"])
+        name = request.path_params["name"]
+        handler = REQUESTS.get(request.method, {}).get(name)
         if handler is None:
             return json_response(Problem("no-such-method", "unknown request", "reload the page"), 404)
         action = await _read_action(request)
         if isinstance(action, Response):
             return action
+        if unused := action.unused_selector(name):
+            return json_response(Problem("bad-request", f"invalid request: {name} takes no `{unused}`"), 400)
         try:
             return json_response(await daemon.run(lambda client: handler(client, action), CALL_TIMEOUT_S))
         finally:

@@ -93,6 +93,8 @@ INVALID_REQUESTS = [
     ("POST", "/api/send", b'{"target": "%b"}' % (b"x" * 300), (409, "bad-request")),
     ("POST", "/api/send", b'{"target": "human", "text": "%b"}' % (b"x" * 300_000), (409, "oversize")),
     ("POST", "/api/send", b" " * (REQUEST_LIMIT + 1), (413, "too-large")),
+    ("POST", "/api/send", b'{"target": "human", "to": "other", "text": "x"}', (400, "bad-request")),
+    ("POST", "/api/pause-all", b'{"target": "human"}', (400, "bad-request")),
     ("POST", "/api/spawn", b'{"target": ""}', (409, "usage")),
     ("POST", "/api/upload?total=many", b"x", (409, "usage")),
     ("POST", "/api/upload", iter([b"no length"]), (409, "usage")),

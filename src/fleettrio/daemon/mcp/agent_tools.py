@@ -25,9 +25,11 @@ async def list_fleet(call: Call, _params: args.ListArgs) -> ToolResult:
     agents = [_agent(view, now) for view in fleet.agents]
     hosts = [_host(view) for view in fleet.hosts]
     data: dict[str, Any] = {"you": f"{call.caller.name}@{fleet.host}", "agents": agents, "hosts": hosts}
-    if fleet.coordination is not None:
-        data["leads"] = fleet.coordination.others
     lines = [f"you are {data['you']}", *(_line(entry) for entry in agents), *(_line(entry) for entry in hosts)]
+    if contact := fleet.coordination:
+        data |= {"coord_id": contact.coord_id, "contact": f"{contact.lead}@{fleet.host}", "leads": contact.others}
+        lines.append(f"this fleet's contact is {data['contact']}, with coordId {contact.coord_id}")
+        lines.append(f"other fleets' coordIds: {', '.join(contact.others) or 'none'}")
     return ToolResult(data, "\n".join(lines))
 
 

@@ -8,10 +8,13 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from fleettrio.core.fleet.roster import Target
 from fleettrio.daemon.mcp.arguments import ExpiresS, Limit, Text, When
 from fleettrio.daemon.mcp.context import Call, Refusal, ToolResult
 from fleettrio.daemon.mcp.formatting import report, with_warnings
 from fleettrio.daemon.mcp.message_tools import fetch
+from fleettrio.daemon.views.lookup import Lookup
+from fleettrio.ids import Gid, short_id
 from fleettrio.limits import MAX_POLL_S
 from fleettrio.schema import InboxRows
 from fleettrio.schema.base import Line
@@ -53,7 +56,7 @@ async def msg_send(call: Call, params: MsgSendArgs) -> ToolResult:
     if params.kind == "ack":
         raise Refusal("usage", "acknowledgements are not sent: they would wake the other agent", "use inbox_ack")
     if params.kind == "reply":
-        result = await call.request("reply", re=params.reply_to or "@last", body=params.body.encode())
+        result = await call.request("reply", re=await _reply_target(call, params), body=params.body.encode())
         return report(call, result.messages)
     result = await call.request(
         "send",
@@ -66,6 +69,21 @@ async def msg_send(call: Call, params: MsgSendArgs) -> ToolResult:
         cwd=call.cwd,
     )
     return with_warnings(report(call, result.messages), result.warnings)
+
+
+async def _reply_target(call: Call, params: MsgSendArgs) -> str:
+    """Return the message to reply to. Raises `Refusal` if `to` names someone other than its sender."""
+    given = params.reply_to or "@last"
+    if not params.to:
+        return given
+    original = await Lookup(call.context.executor).to_reply(given, Gid(call.caller.gid))
+    roster = call.context.executor.gateway.roster
+    named = roster.resolve(params.to)
+    if isinstance(named, Target) and named.gid == original.sender:
+        return original.msg_id
+    sender = roster.address(original.sender, original.from_host)
+    text = f"msg_send: a reply to {short_id(original.msg_id)} would go to {sender}, not {params.to}; nothing was sent"
+    raise Refusal("usage", text, "give the id of that agent's message in reply_to, or omit to")
 
 
 async def inbox_read(call: Call, params: InboxReadArgs) -> ToolResult:

@@ -48,7 +48,7 @@ async def send(call: Call, params: args.SendArgs) -> ToolResult:
         return await _send_batch(call, params)
     files, notes = await file_tools.upload(call, params, parse_recipients(params.to))
     older = ""
-    if params.supersedes and not params.coord:  # afterwards, `@last` is the replacement
+    if params.supersedes:  # afterwards, `@last` is the replacement
         older = (await _status(call, params.supersedes, 0.0))[0].msg_id
     if params.coord:
         body, expires_s = params.text.encode(), params.expires_s or None

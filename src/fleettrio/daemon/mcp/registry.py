@@ -17,12 +17,23 @@ from fleettrio.integrations.harnesses.programs import RUN_TOOLS
 from fleettrio.transports.text.sanitise import one_line
 
 
-class _Ignored(NamedTuple):
+class _Unused(NamedTuple):
     """The arguments in `names`, separated by spaces, have no effect if `applies` is true for the call's arguments."""
 
     names: str
     condition: str
     applies: Callable[[Any], object]
+
+    def given_in(self, arguments: Any) -> str:
+        """List those that a call gives in vain. Defaults do not count: models often repeat them."""
+        if not self.applies(arguments):
+            return ""
+        changed = [
+            field.encode_name
+            for field in msgspec.structs.fields(arguments)
+            if getattr(arguments, field.name) not in (field.default, [])
+        ]
+        return ", ".join(name for name in self.names.split() if name in changed)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -40,7 +51,10 @@ class Tool:
     """The optional tool set that this tool belongs to; empty for a standard tool."""
     manual_ack: bool = False
     """Calling the tool does not acknowledge earlier results, because the client does that explicitly."""
-    ignores: tuple[_Ignored, ...] = ()
+    refuses: tuple[_Unused, ...] = ()
+    """Unused arguments that select a recipient or narrow a target. Ignoring one could send the text elsewhere."""
+    ignores: tuple[_Unused, ...] = ()
+    """The other unused arguments, which only cause a warning."""
 
     @functools.cached_property
     def schema(self) -> dict[str, Any]:
@@ -61,6 +75,10 @@ class Tool:
         except msgspec.ValidationError as problem:
             message = describe_error(problem)
             raise Refusal("usage", f"{self.name}: {message}", self._usage_hint(message.partition(":")[0])) from None
+        for rule in self.refuses:
+            if names := rule.given_in(parsed):
+                text = f"{self.name}: {names} cannot be used {rule.condition}; nothing was done"
+                raise Refusal("usage", text, "omit what you did not mean, then call again")
         clamped = {name: maximum for name, maximum in args.MAXIMA.items() if getattr(parsed, name, 0) > maximum}
         return msgspec.structs.replace(parsed, **clamped)
 
@@ -76,15 +94,9 @@ class Tool:
         return f"arguments: {', '.join(self.schema['properties']) or 'none'}"
 
     def warning(self, arguments: Any) -> str:
-        """Name the arguments that have no effect in this call. Defaults do not count: models often repeat them."""
-        changed = [
-            field.encode_name
-            for field in msgspec.structs.fields(arguments)
-            if getattr(arguments, field.name) not in (field.default, [])
-        ]
-        found = ((rule, [name for name in rule.names.split() if name in changed]) for rule in self.ignores)
+        """Name the arguments that have no effect in this call."""
         return "; ".join(
-            f"ignored {', '.join(names)} {rule.condition}" for rule, names in found if names and rule.applies(arguments)
+            f"ignored {names} {rule.condition}" for rule in self.ignores if (names := rule.given_in(arguments))
         )
 
     def confirms(self, arguments: Any) -> int | None:
@@ -124,7 +136,7 @@ def _find_surrogate(value: Any, name: str = "") -> str:
     return ""
 
 
-_UNUSED_BASE = _Ignored("base", "without attach_git", lambda given: not given.attach_git)
+_UNUSED_BASE = _Unused("base", "without attach_git", lambda given: not given.attach_git)
 
 TOOLS = (
     Tool(
@@ -132,13 +144,14 @@ TOOLS = (
         "Send a task, question or message to other agents. Use wait=answer to get the reply as the result.",
         args.SendArgs,
         message_tools.send,
+        refuses=(_Unused("to any claim supersedes", "with coord", lambda given: given.coord),),
         ignores=(
-            _Ignored(
-                "to any attempts fresh when wants_reply claim paths supersedes remind_s queue rerun_failed",
+            _Unused(
+                "attempts fresh when wants_reply paths remind_s queue rerun_failed",
                 "with coord",
                 lambda given: given.coord,
             ),
-            _Ignored("wait_s", "without wait", lambda given: given.wait == "no" and given.wait_s),
+            _Unused("wait_s", "without wait", lambda given: given.wait == "no" and given.wait_s),
             _UNUSED_BASE,
         ),
     ),
@@ -147,9 +160,10 @@ TOOLS = (
         "Fetch new messages, waiting up to wait_s. Call it again only if the result says so.",
         args.PollArgs,
         message_tools.poll,
+        refuses=(_Unused("from", "with re", lambda given: given.re),),
         ignores=(
-            _Ignored("from limit", "with re", lambda given: given.re),
-            _Ignored("all", "without re", lambda given: not given.re),
+            _Unused("limit", "with re", lambda given: given.re),
+            _Unused("all", "without re", lambda given: not given.re),
         ),
     ),
     Tool(
@@ -169,9 +183,10 @@ TOOLS = (
         args.ReadArgs,
         message_tools.read,
         True,
+        refuses=(_Unused("search agent trace", "with id", lambda given: given.id),),
         ignores=(
-            _Ignored("search agent trace before", "with id", lambda given: given.id),
-            _Ignored("offset escaped", "without id", lambda given: not given.id),
+            _Unused("before", "with id", lambda given: given.id),
+            _Unused("offset escaped", "without id", lambda given: not given.id),
         ),
     ),
     Tool(
@@ -223,10 +238,11 @@ TOOLS = (
         "Send a message or reply.",
         compat_tools.MsgSendArgs,
         compat_tools.msg_send,
-        ignores=(
-            _Ignored("to when expires_s claim", "with kind=reply", lambda given: given.kind == "reply"),
-            _Ignored("reply_to", "without kind=reply", lambda given: given.kind != "reply"),
+        refuses=(
+            _Unused("claim", "with kind=reply", lambda given: given.kind == "reply"),
+            _Unused("reply_to", "without kind=reply", lambda given: given.kind != "reply"),
         ),
+        ignores=(_Unused("when expires_s", "with kind=reply", lambda given: given.kind == "reply"),),
         names="seed4",
         manual_ack=True,
     ),

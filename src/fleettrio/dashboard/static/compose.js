@@ -74,7 +74,8 @@ async function send(sent) {
   const total = chosen.reduce((sum, file) => sum + file.size, 0);
   const files = [];
   for (const file of chosen) files.push({ handle: (await upload(file, total)).handle, name: file.name });
-  const result = await post(method, { target: re || to.trim(), to: to.trim(), text, key, shown: item, files: files.length ? files : undefined });
+  const address = method === "resend" ? { target: re, to: to.trim() } : { target: re || to.trim() };
+  const result = await post(method, { ...address, text, key, shown: item, files: files.length ? files : undefined });
   if (result.messages?.every((message) => ["failed", "expired"].includes(message.state))) {
     sent.key = crypto.randomUUID();
     throw { reason: result.messages[0].reason, message: result.messages[0].sentence };

@@ -149,6 +149,8 @@ class WaitMethods:
         limit = max(1, min(params.limit, 200))
         interface = _TOOLS if caller.uses_tools else SHELL
         msg_id = None if isinstance(params.id, msgspec.UnsetType) else MsgId(params.id)
+        if msg_id is not None and sender is not None:
+            raise CallError(USAGE, "usage", "`id` cannot be combined with `sender`", "omit one of them")
         if msg_id is not None and (entity := self._gateway.roster.entities.get(gid)) and entity.takes == "push":
             raise CallError(USAGE, "usage", "a push agent cannot fetch a message by id", "omit `id`")
         await announce_worktree(gid, self._executor)
