@@ -98,7 +98,8 @@ def _interrupt(_number: int, _frame: FrameType | None) -> None:
 def answer(message_id: str, body: str | None, file: str | None, as_json: bool) -> int:
     """Answer a question.
 
-    ID is the question's id. If the asker is no longer waiting, the answer is discarded and the command exits with 3.
+    ID is the question's id, or @last for the message that you fetched last. A late answer is discarded: the command
+    exits with 4 if the question has expired, and with 3 if the asker has stopped waiting for another reason.
     """
     text = read_body(body, file)
     client, message_id = connect_for(message_id)

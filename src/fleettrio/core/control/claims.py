@@ -65,6 +65,11 @@ def no_such_arbiter(host: HostId) -> str:
     return f"host {host!r} is not in the fleet; the part of a key before the colon names the host that grants it"
 
 
+def arbiter_hint(key: str, me: HostId) -> str:
+    """Return the hint for that error. The colon may be part of the work item's name, as in `issue:#149`."""
+    return f"if the colon is part of the key, put this host in front: {f'{me}:{key}'!r}; otherwise correct the host"
+
+
 def key_problem(key: str) -> str:
     """Return why a bare key from a local client is invalid, or "" if it is valid."""
     if not 0 < len(key) <= MAX_KEY_LENGTH or not key.isprintable() or key != key.strip():

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from fleettrio._util.answers import MIN_BODY_BYTES
-from fleettrio.core.control.claims import no_such_arbiter, split_key
+from fleettrio.core.control.claims import arbiter_hint, no_such_arbiter, split_key
 from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links, send_failure
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
 from fleettrio.core.fleet.ssh import SshRoutes
@@ -64,7 +64,8 @@ def not_resent(call: int, reason: str, text: str) -> Fail:
 class Recipients:
     """Validates send requests and resolves their addresses."""
 
-    def __init__(self, roster: Roster, links: Links, ssh: SshRoutes, body_limit: int) -> None:
+    def __init__(self, host: HostId, roster: Roster, links: Links, ssh: SshRoutes, body_limit: int) -> None:
+        self._host = host
         self._ssh = ssh
         self._roster = roster
         self._links = links
@@ -153,7 +154,7 @@ class Recipients:
         arbiter = split_key(event.claim)[0] if event.claim else None
         if arbiter is None or self._roster.is_fleet_host(arbiter):
             return None
-        hint = "name a host from `fleettrio host list`, or omit the `HOST:` prefix to let this host grant the claim"
+        hint = arbiter_hint(event.claim, self._host)
         return Fail(event.call, USAGE, "no-such-host", no_such_arbiter(arbiter), hint)
 
     def _check_lifetime(self, event: SendRequested, recipient: str) -> Fail | None:
@@ -197,7 +198,7 @@ class Sender:
         self._depths = depths
         self._backlog = backlog
         self.ssh = ssh
-        self.recipients = Recipients(roster, links, ssh, body_limit)
+        self.recipients = Recipients(me.host, roster, links, ssh, body_limit)
         self._on_reply = on_reply
         self.keys = IdempotencyKeys(roster, outbox, calls)
         self.router = Router(me, roster, links, inbox, outbox, calls, loop_guard, self.keys, backlog)

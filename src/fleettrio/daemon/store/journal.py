@@ -54,6 +54,11 @@ def encode_step(at: int, what: str, reason: str = "", detail: str = "", ms: int 
     return f'[{at},"{what}"]\n'  # fast path: event names need no JSON escaping
 
 
+def last_time_of(steps: str, what: str) -> int:
+    """Return the time of the last `what` in a message's history, or 0 if there is none."""
+    return max((line.at for line in _decode(steps) if line.what == what), default=0)
+
+
 def without_details(steps: str) -> str:
     """Return a message's history without its free text."""
     lines = (

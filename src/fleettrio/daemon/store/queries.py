@@ -15,6 +15,7 @@ import msgspec
 from fleettrio._accel import leaf_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.daemon.store.errors import is_corrupt
+from fleettrio.daemon.store.journal import last_time_of
 from fleettrio.daemon.store.outcome import OUTCOME
 from fleettrio.daemon.store.schema import DELIVERED, OF_AGENT, OF_SENDER, OPEN, REPLY_TEXT, SENT_TEXT, UNANSWERED
 from fleettrio.daemon.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage
@@ -188,6 +189,11 @@ _LAST_TO_REPLY = (
     f"SELECT {LEDGER.columns} FROM ({_DELIVERED.format(-1)}{_OFFERED}) WHERE kind NOT IN ('{Kind.ASK}','{Kind.ANSWER}')"
     f" ORDER BY wants_reply = 1 OR kind = '{Kind.REPLY}' DESC, at DESC, seq DESC LIMIT 1"
 )
+_FETCHED_QUESTIONS = (
+    f"SELECT {LEDGER.columns} FROM ledger WHERE gid = ?1 AND kind = '{Kind.ASK}' AND instr(steps, '\"offered\"')"
+    " ORDER BY seq DESC LIMIT ?2"
+)
+_STEPS = "SELECT steps FROM ledger WHERE msg_id = ? AND gid = ?"
 
 
 def last_delivered(connection: sqlite3.Connection, gid: Gid) -> InboxRow | None:
@@ -202,6 +208,23 @@ def reply_target(connection: sqlite3.Connection, gid: Gid) -> InboxRow | None:
     """
     values = connection.execute(_LAST_TO_REPLY, (gid,)).fetchone()
     return None if values is None else LEDGER.row(values)
+
+
+def answer_target(connection: sqlite3.Connection, gid: Gid, max_questions: int) -> InboxRow | None:
+    """Return the default target for an answer: the message that `gid` got last, even a question that has since ended.
+
+    Messages count from when they were fetched, because the time of a row's state changes when it ends. Among messages
+    that were fetched together, a question takes precedence.
+    """
+
+    def rank(row: InboxRow) -> tuple[int, bool, int]:
+        (steps,) = connection.execute(_STEPS, row.key).fetchone() or ("",)  # it may just have been pruned
+        return last_time_of(steps, "offered") or row.at, row.kind == Kind.ASK, row.seq
+
+    candidates = [*map(LEDGER.row, connection.execute(_FETCHED_QUESTIONS, (gid, max_questions)))]
+    if delivered := last_delivered(connection, gid):
+        candidates.append(delivered)
+    return max(candidates, key=rank, default=None)
 
 
 def _partial_id_sql(table: str, columns: str, condition: str) -> str:

@@ -293,6 +293,10 @@ class Store:
         """Return the default target for a reply from `gid`: the latest suitable message delivered to it."""
         return await self._read(partial(queries.reply_target, gid=gid))
 
+    async def answer_target(self, gid: Gid, max_questions: int) -> InboxRow | None:
+        """Return the default target for an answer from `gid`, considering its latest `max_questions` questions."""
+        return await self._read(partial(queries.answer_target, gid=gid, max_questions=max_questions))
+
     async def unanswered(self, gid: Gid, now: WallMs) -> list[InboxRow]:
         """Return up to 32 messages delivered to `gid` that are still waiting for its reply, newest first."""
         return await self._read(partial(queries.unanswered, gid=gid, now=now))

@@ -3,6 +3,7 @@
 import itertools
 from collections.abc import Sequence
 
+from fleettrio.core.asks.responder import MAX_OPEN_QUESTIONS
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.rows import ERASED, InboxRow, SentRow, SentState
 from fleettrio.daemon.runtime.executor import Executor
@@ -74,10 +75,10 @@ class Lookup:
             raise CallError(USAGE, "ambiguous", text, "use one of these ids")
         return traces.pop()
 
-    async def received(self, message_id: str, gid: Gid) -> InboxRow:
-        """Return a received message that `gid` may access. `@last` is the newest one that it received."""
+    async def to_answer(self, message_id: str, gid: Gid) -> InboxRow:
+        """Return the message to answer. `@last` is the one that `gid` got last, even if it is too late for it."""
         if message_id == "@last":
-            return await self._last(await self._store.last_delivered(gid), gid)
+            return await self._last(await self._store.answer_target(gid, MAX_OPEN_QUESTIONS), gid)
         return await self.to_read(message_id, gid)
 
     async def readable(self, message_id: str, gid: Gid) -> InboxRow | SentRow:
@@ -140,7 +141,7 @@ class Lookup:
         """
         if message_id == "@last":
             return await self._last(await self._store.reply_target(gid), gid)
-        return self._in_memory(message_id, gid) or await self.received(message_id, gid)
+        return self._in_memory(message_id, gid) or await self.to_read(message_id, gid)
 
     def _in_memory(self, message_id: str, gid: Gid) -> InboxRow | None:
         """Find a message without querying the store.

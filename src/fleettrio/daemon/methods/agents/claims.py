@@ -8,7 +8,7 @@ from typing import Any
 
 import trio
 
-from fleettrio.core.control.claims import key_problem, no_such_arbiter, split_key
+from fleettrio.core.control.claims import arbiter_hint, key_problem, no_such_arbiter, split_key
 from fleettrio.core.control.rpc import RpcResult
 from fleettrio.core.model.requests import RpcRequested
 from fleettrio.core.model.rows import Entity
@@ -72,16 +72,16 @@ class ClaimMethods:
 
     def _arbiter(self, key: str) -> tuple[HostId, str]:
         named, bare = split_key(key)
-        return (self._gateway.settings.me.host, bare) if named is None else (self._known_host(named), bare)
+        return (self._gateway.settings.me.host, bare) if named is None else (self._known_host(named, key), bare)
 
-    def _known_host(self, name: str) -> HostId:
+    def _known_host(self, name: str, key: str = "") -> HostId:
         """Validate an arbiter's name. Treating an unknown host as part of a local key could give it two holders."""
         host, roster = HostId(name), self._gateway.roster
         if not roster.is_fleet_host(host):
-            known = ", ".join(sorted({self._gateway.settings.me.host, *roster.fleet_hosts}))
-            raise CallError(
-                USAGE, "no-such-host", no_such_arbiter(host), f"omit the host prefix, or use one of {known}"
-            )
+            me = self._gateway.settings.me.host
+            advice = arbiter_hint(key, me) if key else "correct the host"
+            known = ", ".join(sorted({me, *roster.fleet_hosts}))
+            raise CallError(USAGE, "no-such-host", no_such_arbiter(host), f"{advice} (one of {known})")
         return host
 
     def _claim_args(self, caller: Caller, key: str) -> Mapping[str, Any]:

@@ -64,7 +64,7 @@ class AskMethods:
 
     async def answer(self, params: Answer, caller: Caller, connection: Connection) -> SendResult:
         sender = identity_of(caller)
-        question = await self._lookup.received(params.id, sender)
+        question = await self._lookup.to_answer(params.id, sender)
         if question.gid != sender:
             name = self._executor.gateway.roster.address(question.gid, self._executor.gateway.settings.me.host)
             raise CallError(FAILED, "not-yours", f"only {name} can answer this question", "")
