@@ -20,6 +20,12 @@ def run_missing_key(seed):
     return run_world(World(seed), _simulate)
 
 
+def shows_refusal(status):
+    """A message that was published twice stays `unknown`, and has the refusal of one copy in its detail."""
+    has_other_copy = (status.state, status.reason) == ("unknown", "other-copy")
+    return (status.detail if has_other_copy else status.reason).startswith(UNDECRYPTABLE)
+
+
 async def _simulate(world):
     rng, history, fleet = world.rng, world.history, fleet_of(NAMES)
     hosts = [Host(world, name, fleet) for name in NAMES]
@@ -42,7 +48,7 @@ async def _simulate(world):
     await heal(world, hosts)
     await world.pass_time(SETTLE_S)
     messages = list(history.messages.values())
-    refused = {status.msg_id for status in history.statuses if status.reason.startswith(UNDECRYPTABLE)}
+    refused = {status.msg_id for status in history.statuses if shows_refusal(status)}
     violations = [f"E5 {one.name} is not shown as refused" for one in messages if one.msg_id not in refused]
     recipient.process.opener.set_seeds([seed_of(recipient.name)])
     for message in messages:
