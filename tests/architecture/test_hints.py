@@ -23,7 +23,9 @@ from mentions import OPTION, command_problems, commands, mentions, options
 
 TABLES = {**SECTIONS, "profile": Profile, "regions.link": LinkSection, "peers": Peer}
 KEYS = {name: set(table.__struct_encode_fields__) for name, table in TABLES.items()}
-OTHER_PROGRAMS = re.compile(r"\b(?:git|gpg|ssh|tmux|pip|systemctl|micromamba|rabbitmqctl|mcp add) .*| '[^'\n]*'")
+OTHER_PROGRAMS = re.compile(
+    r"\b(?:git|gpg|ssh|tmux|pip|systemctl|micromamba|rabbitmqctl|lavinmqctl|mcp add) .*| '[^'\n]*'"
+)
 """Command lines of other programs, named or in quotes."""
 OTHER_OPTIONS = {"--acp"}
 """Options of other programs that a hint names without their command."""

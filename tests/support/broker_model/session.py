@@ -13,6 +13,7 @@ from typing import Any
 import trio
 
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.daemon.broker.connection import AmqpChannel, DeliveryCallback, ResultCallback
 from fleettrio.daemon.broker.port import (
     Lanes,
@@ -329,8 +330,8 @@ class MemoryLink:
         return Traffic(0, 0, self.last_received if self.is_held else Seconds(trio.current_time()))
 
     @property
-    def product(self) -> str:
-        return "LavinMQ" if self.broker.model.is_lavinmq else "RabbitMQ"
+    def software(self) -> BrokerSoftware:
+        return BrokerSoftware("LavinMQ", "2.12.2") if self.broker.model.is_lavinmq else BrokerSoftware("RabbitMQ")
 
     def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
         self._on_lost, self._on_event = on_lost, on_event
@@ -358,6 +359,7 @@ class MemoryLink:
         on_results: ResultCallback | None = None,
         on_closed: Callable[[AmqpChannel, str], None] | None = None,
         on_cancelled: Callable[[], None] | None = None,
+        patience_s: float = 0.0,
     ) -> AmqpChannel:
         if self.is_closed:
             raise SessionLost(f"the {self._role} connection is closed")

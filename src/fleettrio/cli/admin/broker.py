@@ -16,6 +16,7 @@ import msgspec
 
 from fleettrio.cli.admin.broker_rebuild import rebuild
 from fleettrio.cli.admin.managed_broker import run
+from fleettrio.cli.common.broker_software import fleet_broker_software
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.names import check_name
@@ -24,6 +25,7 @@ from fleettrio.cli.common.output import echo, print_json, print_table
 from fleettrio.config.broker import BrokerSection, BrokerSettings, QueueType
 from fleettrio.config.settings import Config, load_config
 from fleettrio.config.uris import AMBIGUITY, parse_uri, standard_uri
+from fleettrio.core.model.broker_software import LAVINMQ, BrokerSoftware
 from fleettrio.core.model.topology import (
     COORDINATOR_EXCHANGES,
     EXCHANGES,
@@ -146,11 +148,14 @@ _USER = click.option("--user", metavar="NAME", help="Log in as this broker user,
 _PASSWORD = click.option(
     "--password-file", metavar="FILE", help="Read that user's password from FILE instead of prompting."
 )
+_LAVINMQ = click.option(
+    "--lavinmq", is_flag=True, help="Print lavinmqctl commands (default: if the running daemon's broker is LavinMQ)."
+)
 
 
 @click.group(cls=Group, epilog="\b\nExample:\n  fleettrio broker check")
 def broker() -> None:
-    """Set up, run and check the RabbitMQ broker."""
+    """Set up, run and check the broker."""
 
 
 broker.add_command(run)
@@ -163,9 +168,8 @@ broker.add_command(rebuild)
     "  fleettrio broker plan --coordinator --apply --user admin"
 )
 @_HOST
-@click.option(
-    "--policy", is_flag=True, help="Print rabbitmqctl policy commands that you can edit to lower queue limits."
-)
+@click.option("--policy", is_flag=True, help="Print policy commands that you can edit to lower queue limits.")
+@_LAVINMQ
 @click.option("--coordinator", is_flag=True, help="Use the coordinator's virtual host instead of the fleet's.")
 @click.option("--relay", is_flag=True, help="Include the exchange and dead-letter queue of this region's relay.")
 @click.option("--apply", is_flag=True, help="Create the shared exchanges and queues. Run once, as an administrator.")
@@ -175,6 +179,7 @@ broker.add_command(rebuild)
 def plan(
     host_id: str | None,
     policy: bool,
+    lavinmq: bool,
     coordinator: bool,
     relay: bool,
     apply: bool,
@@ -188,6 +193,8 @@ def plan(
     """
     if policy and (apply or coordinator or relay):
         raise click.UsageError("--policy cannot be combined with --apply, --coordinator or --relay")
+    if lavinmq and not policy:
+        raise click.UsageError("--lavinmq requires --policy")
     if relay and coordinator:
         raise click.UsageError("--relay cannot be combined with --coordinator")
     config = load_config(os.environ)
@@ -195,7 +202,8 @@ def plan(
     if coordinator and not coord_id:
         raise ConfigError(["the configuration has no [coordinator] section"])
     if policy:
-        lines = _policy_commands(_vhost_of(config.broker_section, ""))
+        software = LAVINMQ if lavinmq else fleet_broker_software()
+        lines = _policy_commands(software.control_program, _vhost_of(config.broker_section, ""))
         return _print_lines(PolicyView(lines), lines, as_json=as_json)
     shared = _shared_resources(coordinator=coordinator, relay=relay)
     if apply:
@@ -251,7 +259,7 @@ def check(user: str | None, password_file: str | None, as_json: bool) -> int:
 )
 @click.option("--relay", is_flag=True, help="Print the permissions of a relay on its own region's broker.")
 @click.option("--link", is_flag=True, help="Print the permissions of a relay on a neighbouring region's broker.")
-@click.option("--lavinmq", is_flag=True, help="Print a lavinmqctl command, for a LavinMQ broker.")
+@_LAVINMQ
 @click.option("--user", metavar="NAME", help="Broker user name (default: the host id).")
 @click.option("--vhost", default="", help="Virtual host (default: taken from this host's broker URI).")
 @json_option
@@ -266,10 +274,11 @@ def permissions(
     vhost: str,
     as_json: bool,
 ) -> int:
-    """Print the rabbitmqctl commands that authorise a host.
+    """Print the broker commands that authorise a host.
 
     The commands grant only the permissions that HOST needs. Create the user first with `rabbitmqctl add_user NAME`,
-    which prompts for a password.
+    which prompts for a password, or `lavinmqctl add_user NAME PASSWORD`. --coordinator and --link are for another
+    broker than the daemon's, so on LavinMQ they always need --lavinmq.
     """
     check_name(host_id, "host id")
     check_name(coordinator, "contact id", "--coordinator")
@@ -287,8 +296,14 @@ def permissions(
         rights = LINK_PERMISSIONS
     virtual_host = _vhost_of(config.coordinator if coordinator else config.broker_section, vhost)
     if lavinmq:
+        software = LAVINMQ
+    elif coordinator or link:
+        software = BrokerSoftware()
+    else:
+        software = fleet_broker_software()
+    if software.is_lavinmq:
         rights = for_lavinmq(rights)
-    lines = permission_commands("lavinmqctl" if lavinmq else "rabbitmqctl", virtual_host, login, rights)
+    lines = permission_commands(software.control_program, virtual_host, login, rights)
     view = PermissionsView(
         host_id, login, virtual_host, rights.configure, rights.write, rights.read, rights.topic_write, lines
     )
@@ -343,10 +358,10 @@ def _print_plan(view: PlanView) -> None:
             echo(f"  {name} = {value}", indent="    ")
 
 
-def _policy_commands(vhost: str) -> list[str]:
-    """Return a `rabbitmqctl set_policy` command with the current limits for each kind of queue.
+def _policy_commands(program: str, vhost: str) -> list[str]:
+    """Return a `set_policy` command with the current limits for each kind of queue.
 
-    If both a policy and a queue argument set a limit, RabbitMQ applies the smaller one.
+    If both a policy and a queue argument set a limit, the broker applies the smaller one.
     """
     shared, _ = shared_queues()
     control, _ = control_queue(HostId("host"))
@@ -354,7 +369,7 @@ def _policy_commands(vhost: str) -> list[str]:
     for (name, pattern), queue in zip(_POLICIES, (control, shared[0]), strict=True):
         limits = {key.removeprefix("x-"): queue.arguments[key] for key in _LIMIT_ARGUMENTS}
         arguments = ["set_policy", "-p", vhost, "--apply-to", "queues", name, pattern, json.dumps(limits)]
-        lines.append(shlex.join(["rabbitmqctl", *arguments]))
+        lines.append(shlex.join([program, *arguments]))
     return lines
 
 
@@ -388,7 +403,8 @@ def _declare_shared(settings: BrokerSettings, shared: _Shared) -> None:
             for queue in shared.queues:  # declaring leaves an existing queue as it is, even if it is not replicated
                 seen = await setup.inspect(queue)
                 if seen.state == "unavailable" or (seen.state == "differs" and settings.queue_type == "quorum"):
-                    problems.append(FleetTrioError(f"queue {queue.name}: {seen.detail}", hint=_fix(queue, seen.state)))
+                    fix = _fix(queue, seen.state, setup.software)
+                    problems.append(FleetTrioError(f"queue {queue.name}: {seen.detail}", hint=fix))
 
     _run(declare)
     if problems:
@@ -409,15 +425,14 @@ def _check_resources(settings: BrokerSettings, host: HostId, inboxes: list[Queue
             for resource in resources:
                 seen = await setup.inspect(resource)
                 kind = "exchange" if isinstance(resource, Exchange) else "queue"
-                found.append(
-                    ResourceView(kind, resource.name, str(seen.state), seen.detail, _fix(resource, str(seen.state)))
-                )
+                fix = _fix(resource, seen.state, setup.software)
+                found.append(ResourceView(kind, resource.name, str(seen.state), seen.detail, fix))
 
     _run(inspect)
     return found
 
 
-def _fix(resource: Exchange | Queue, state: str) -> str:
+def _fix(resource: Exchange | Queue, state: str, software: BrokerSoftware) -> str:
     is_shared = isinstance(resource, Exchange) or resource.shared
     match state:
         case "missing" if is_shared:
@@ -429,7 +444,7 @@ def _fix(resource: Exchange | Queue, state: str) -> str:
         case "differs":
             return (
                 "check the queue_type setting, or drain the queue, stop its consumers and run "
-                f"`rabbitmqctl delete_queue {resource.name} -p VHOST` to have it recreated"
+                f"`{software.control_program} delete_queue {resource.name} -p VHOST` to have it recreated"
             )
         case "unavailable":
             return NODE_DOWN_FIX

@@ -310,7 +310,7 @@ def remove_host(host_id: str, yes: bool, login_only: bool) -> None:
     """Revoke a host and delete its login, queues and ssh link.
 
     Run this on the fleet owner's host. Messages that are still queued for HOST are deleted, and their senders see them
-    as unconfirmed. With an external broker, prints the rabbitmqctl commands to run. If it fails, run it again.
+    as unconfirmed. With an external broker, prints the commands to run there. If it fails, run it again.
     """
     config = load_config(os.environ)
     require_operator(config.paths)

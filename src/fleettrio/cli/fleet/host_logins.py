@@ -5,6 +5,7 @@ import shlex
 import click
 
 from fleettrio._util.wallclock import WallClock
+from fleettrio.cli.common.broker_software import fleet_broker_software
 from fleettrio.cli.common.connect import reload_daemon
 from fleettrio.cli.common.output import NEXT_INDENT, echo
 from fleettrio.config.settings import Config
@@ -80,9 +81,10 @@ def remove_login(config: Config, host: HostId) -> None:
     elif not config.is_standalone:
         vhost = shlex.quote(parse_uri(config.broker_section.uris[0]).vhost)
         queues = shlex.quote(permissions_of(host).configure.replace(r"\-", "-"))  # grep warns about this escape
+        program = fleet_broker_software().control_program
         click.echo(f"next: delete its login (if that is named {host}) and its queues on its broker:")
-        click.echo(f"  rabbitmqctl delete_user {host}")
-        click.echo(
-            f"  rabbitmqctl -s list_queues -p {vhost} name | grep -E {queues} | "
-            f"xargs -r -n 1 rabbitmqctl delete_queue -p {vhost}"
+        click.echo(f"  {program} delete_user {host}")
+        click.echo(  # lavinmqctl also prints the number of messages
+            f"  {program} -s list_queues -p {vhost} name | cut -f 1 | grep -E {queues} | "
+            f"xargs -r -n 1 {program} delete_queue -p {vhost}"
         )

@@ -9,7 +9,7 @@ the same inbox run in order. A failing inbox never ends the session; each has it
     waiting-for-lock ──► owned-elsewhere   (still locked after 3 heartbeats + 10 s)
 
 An inbox whose cluster node is down is `unavailable`. Retries never end: LavinMQ keeps the lock of a dead connection
-until TCP gives up.
+while a write to it is blocked.
 """
 
 import math
@@ -154,7 +154,7 @@ async def run_inboxes(
             log.error("inbox cannot be used", queue=queue.name, detail=str(error))
             await realm.handle(InboxFailed(owner.gid, "mismatch", str(error)))
         else:
-            locked.pop(owner.gid, None)
+            _log_recovery(queue.name, locked.pop(owner.gid, None))
             await realm.handle(InboxBound(owner.gid, owner.left))
 
     while True:
@@ -175,6 +175,12 @@ async def run_inboxes(
         else:
             for entry in [e for e in locked.values() if e.retry_at <= trio.current_time()]:
                 await open_one(entry.owner)
+
+
+def _log_recovery(queue: str, lock: _Locked | None) -> None:
+    """Log the end of a lock that was logged as overdue."""
+    if lock and lock.is_overdue:
+        log.info("inbox open again", queue=queue, after_s=round(trio.current_time() - lock.since))
 
 
 async def _ensure_consumed(

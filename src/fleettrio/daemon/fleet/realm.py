@@ -11,6 +11,7 @@ from typing import Protocol
 from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.core.model.events import Event, FromCoordinator, StoreFailed
 from fleettrio.daemon.clock import Clock, StallDetector
 from fleettrio.daemon.runtime.calls import Requester
@@ -36,6 +37,9 @@ class Realm(Requester, Protocol):
 
     def set_session(self, session: SessionPorts | None) -> None:
         """Dispatch this realm's broker actions to `session` from now on."""
+
+    def set_software(self, software: BrokerSoftware) -> None:
+        """Record the software of this realm's broker, which diagnoses need even if no session opens."""
 
     @property
     def link(self) -> BrokerLink:
@@ -82,6 +86,9 @@ class CoordinatorRealm(Requester):
 
     def set_session(self, session: SessionPorts | None) -> None:
         self._executor.set_coordinator_session(session)
+
+    def set_software(self, software: BrokerSoftware) -> None:
+        self._executor.set_coordinator_software(software)
 
     @property
     def link(self) -> BrokerLink:

@@ -60,11 +60,12 @@ class QueueMonitor:
                 if await broker.message_count(control_queue(host)[0].name) is not None:
                     found.append(host)
         self._checked = remote.difference(found)
+        delete = f"{broker.software.control_program} delete_queue -p VHOST QUEUE"
         self.problems = [
             RelayProblem(
                 "abandoned-queues",
                 f"{host} has moved to {self._bindings.region_of(host)}, but its queues on this broker still fill up",
-                f"run `rabbitmqctl delete_queue -p VHOST QUEUE` for each agent.*.{host} and for control.{host}",
+                f"run `{delete}` for each agent.*.{host} and for control.{host}",
             )
             for host in found
         ]

@@ -28,6 +28,7 @@ from fleettrio.core.fleet.encryption import Encryption
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.core.model.calls import without_commit
 from fleettrio.core.model.events import (
     AgentEnded,
@@ -138,6 +139,8 @@ class Executor(Requester):
         """The open session with the fleet's broker."""
         self.coordinator: SessionPorts | None = None
         """The open session with the coordinator's broker."""
+        self.software = self.coordinator_software = BrokerSoftware()
+        """The software of each broker at the latest login. Used only for diagnoses."""
         self._bridge: Sink[BridgeAction] | None = None
         self._spooled_replies: Callable[[], Awaitable[bool]] | None = None
         self.host_calls: Callable[[do.Steer], Awaitable[Mapping[str, bytes]]] | None = None
@@ -229,6 +232,12 @@ class Executor(Requester):
     def set_coordinator_session(self, session: SessionPorts | None) -> None:
         """Dispatch the coordinator's broker actions to `session` from now on."""
         self.coordinator = session
+
+    def set_software(self, software: BrokerSoftware) -> None:
+        self.software = software
+
+    def set_coordinator_software(self, software: BrokerSoftware) -> None:
+        self.coordinator_software = software
 
     def set_bridge(self, bridge: Sink[BridgeAction]) -> None:
         """Dispatch the actions for bridged hosts to `bridge`. If there are such hosts, call this before `start`."""
