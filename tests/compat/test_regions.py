@@ -7,6 +7,7 @@ from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import wait_until
 from tests.compat.releases import BODY
 from tests.support.e2e.calls import attach, call, send, take_texts, wait_state
+from tests.support.e2e.narrow_transit import assert_only_large_messages_fail, narrow_transit
 
 
 @pytest.fixture(scope="module")
@@ -68,3 +69,12 @@ def test_a_released_sender_accepts_the_failure_report_of_a_relay(fleet):
     fleet.sections["eu"] = section
     fleet.configure("eu")
     fleet.relay("eu").ok("regions", "reload")
+
+
+@pytest.mark.release
+def test_a_released_region_receives_the_members_of_a_rejected_batch_in_order(broker, released, tmp_path):
+    with narrow_transit(broker, tmp_path) as fleet:
+        for host in (fleet["alpha"], fleet["beta"], fleet.relay("us")):
+            host.env["PYTHONPATH"] = str(released)
+        with fleet:
+            assert_only_large_messages_fail(fleet)

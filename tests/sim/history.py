@@ -88,6 +88,8 @@ class Message:
     """For a pool task, the hosts of the pool's members."""
     files: dict[Content, bytes] = dataclasses.field(default_factory=dict)
     """The attached files."""
+    padding: int = 0
+    """The number of bytes that are added to its body."""
 
     @property
     def key(self) -> tuple[int, Gid]:
@@ -108,7 +110,7 @@ class Message:
 
     @property
     def body(self) -> bytes:
-        return f"#{self.number} {self.kind} of {self.sender.address}".encode()
+        return f"#{self.number} {self.kind} of {self.sender.address}".encode() + b"." * self.padding
 
 
 @dataclasses.dataclass(slots=True)

@@ -63,11 +63,14 @@ class Sender:
         older = self._supersede_previous(message) if rng.random() < 0.08 else None
         await self._request(process, message, lifetime_s, older)
 
-    async def send(self, sender: Party, to: Party, lifetime_s: int, when: str = "idle") -> Message | None:
+    async def send(
+        self, sender: Party, to: Party, lifetime_s: int, when: str = "idle", padding: int = 0
+    ) -> Message | None:
         """Send one message and return it, unless the sender's daemon is down."""
         if (process := self._hosts[sender.host].process) is None:
             return None
         message = self.record(sender, to, "SEND", when, lifetime_s)
+        message.padding = padding
         await process.enter(lambda: self._request(process, message, lifetime_s, None))
         return message
 

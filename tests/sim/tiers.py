@@ -12,7 +12,7 @@ MAX_FAULTS = 2
 
 CRASHES = ("crash", "crash-at-a-commit", "crash-in-a-turn", "relay-crash", "restart", "freeze", "switch-off")
 BROKER_LINK_FAULTS = ("link-loss", "partition", "ssh-cut", "delay", "slow-data-lane", "reorder")
-RELAY_LINK_FAULTS = ("cut", "silent", "packet-loss", "slow-data")
+RELAY_LINK_FAULTS = ("cut", "silent", "packet-loss", "slow-data", "small-broker")
 TRANSFER_FAULTS = ("lost-transfer", "late-transfer")
 DUPLICATES = ("duplicate", "repeated-transfer", "stale-heartbeat")
 HOOK_FAULTS = ("lost-hook", "late-hook", "lost-report", "late-transcript")

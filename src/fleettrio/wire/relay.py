@@ -33,6 +33,7 @@ __all__ = (
     "PresenceBatch",
     "Probe",
     "ProbeAck",
+    "Rejected",
     "StreamPacket",
     "Version",
 )
@@ -217,6 +218,17 @@ class BatchMissing(StreamPacket, frozen=True, kw_only=True):
     attempt: Number
 
 
+class Rejected(Packet, frozen=True, kw_only=True):
+    """A broker will never accept a packet of the kind `of`. It goes to the relay that packed the messages."""
+
+    kind = "REJECTED"
+    lifetime_ms = StreamPacket.lifetime_ms
+    of: Annotated[str, a_word]
+    stream: Annotated[str, a_word] = ""
+    seq: Number = 0
+    """With `stream`, the batch that was rejected, or whose acknowledgement was."""
+
+
 _TYPES: tuple[type[Packet], ...] = (
     Probe,
     ProbeAck,
@@ -227,5 +239,6 @@ _TYPES: tuple[type[Packet], ...] = (
     BatchAck,
     BatchPoll,
     BatchMissing,
+    Rejected,
 )
 PACKET_TYPES: Mapping[str, type[Packet]] = {packet_type.kind: packet_type for packet_type in _TYPES}

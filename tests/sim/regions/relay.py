@@ -16,6 +16,7 @@ from fleettrio.daemon.regions.routing.links import wanted_connections
 from fleettrio.daemon.regions.routing.relay import Relay
 from fleettrio.daemon.regions.routing.sender import PREFETCH
 from fleettrio.ids import Tag
+from fleettrio.wire.relay import Batch
 from fleettrio.wire.signing import Verifier
 from tests.support.broker_model.broker import ModelConnection
 from tests.support.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
@@ -37,6 +38,12 @@ class Wire:
     """The rate at which each connection can publish."""
     loss: float = 0.0
     """The fraction of packets that the broker drops, as it does from a full link queue."""
+    max_bytes: float = float("inf")
+    max_messages: float = float("inf")
+    """The link's broker rejects a packet that is larger, or has more messages. The second limit loses no message."""
+
+    def rejects(self, raw, packet):
+        return len(raw.body) > self.max_bytes or len(getattr(packet, "messages", ())) > self.max_messages
 
 
 class Session(ModelConnection):
@@ -82,6 +89,13 @@ class Session(ModelConnection):
             fields = {name: getattr(raw, name) for name in Message.__struct_fields__ if name != "copies"}
             fields["expiration_ms"] = raw.expiration_ms or None
             self._ids[self.channel.publish(Message(**fields), mandatory=raw.mandatory)] = raw.id
+
+    def reject(self, sent):
+        """Report a rejection. As in `SessionPublisher`, later packets wait until a new channel is open."""
+        if isinstance(sent.packet, Batch) and len(sent.packet.messages) == 1:
+            self.process.world.history.record_drop(sent.packet.messages[0].fleet)
+        self.stall("out", self.wire.rtt_s)
+        self._transmit("out", functools.partial(self.process.post, model.PublishesSettled((), (sent,))))
 
     def settle(self, action):
         channel, _ = self._events[action.tag.channel]
@@ -207,15 +221,22 @@ class RelayProcess:
                 return
             self._execute(action)
 
+    def _publish(self, action):
+        network, session, sent = self.region.network, self.sessions[action.connection], action.sent
+        self.awaited.update(() if action.may_drop else (message.id for message in action.messages))
+        for message in action.messages:
+            network.observe(self.region, action.connection, message)
+            if sent and network.wire(self.region.name, sent.neighbour).rejects(message, sent.packet):
+                session.reject(sent)
+            else:
+                session.publish(message)
+
     def _execute(self, action):
         match action:
             case do.Ack() | do.Reject():
                 self.all_sessions[action.tag.epoch].settle(action)
-            case model.Publish(connection, messages, may_drop) if connection in self.sessions:
-                self.awaited.update(() if may_drop else (message.id for message in messages))
-                for message in messages:
-                    self.region.network.observe(self.region, connection, message)
-                    self.sessions[connection].publish(message)
+            case model.Publish(connection) if connection in self.sessions:
+                self._publish(action)
             case model.Declare(queues, bindings):
                 self.home[Lane.CONTROL].declare(queues, bindings)
             case model.Unbind(bindings):

@@ -2,6 +2,7 @@
 
 import functools
 import itertools
+import math
 
 from tests.sim.faults import SELECTABLE
 from tests.sim.feature import DirectOwner, Feature, revision
@@ -20,11 +21,18 @@ LINK_FAULTS = (
     "silent",
     "packet-loss",
     "slow-data",
+    "small-broker",
     "connections",
     "relay-crash",
     "full-queue",
     "rotation",
 )
+WIRE_FAULTS = {
+    "packet-loss": ("loss", 0.3, 0),
+    "slow-data": ("data_delay_s", 5, 0),
+    "small-broker": ("max_messages", 1, math.inf),
+}
+"""The attribute of `Wire` that each changes, its value during the fault, and its normal value."""
 
 
 def run_regions(seed):
@@ -87,6 +95,7 @@ class Relays(Feature):
     async def heal(self):
         for wire in self.network.wires.values():
             wire.state, wire.loss, wire.data_delay_s = "up", 0, 0
+            wire.max_messages = math.inf
         for region in self.network.values():
             region.crash_chance = 0
             await region.start_relay()
@@ -157,10 +166,8 @@ async def _inject(network, fault):
             wire.rtt_s = rng.choice(RTTS_MS) / 1000
         case "cut" | "silent":
             temporarily(wire, "state", fault, "up")
-        case "packet-loss":
-            temporarily(wire, "loss", 0.3, 0)
-        case "slow-data":
-            temporarily(wire, "data_delay_s", 5, 0)
+        case "packet-loss" | "slow-data" | "small-broker":
+            temporarily(wire, *WIRE_FAULTS[fault])
         case "connections":
             region.configure_links(connections=rng.randint(1, 8))
         case "relay-crash":

@@ -25,7 +25,6 @@ from fleettrio.daemon.regions.routing import model, topology
 from fleettrio.daemon.regions.routing.links import wanted_connections
 from fleettrio.daemon.regions.routing.sender import PREFETCH
 from fleettrio.errors import SessionLost, first_of
-from fleettrio.wire.relay import Batch
 
 MAX_UNCONFIRMED_BYTES = 32 * 1024 * 1024
 """Above this, a session drops packets instead of buffering them, for example during a broker alarm."""
@@ -50,7 +49,7 @@ class RelaySession:
         self._post = post
         self._consumers: dict[str, trio.MemorySendChannel[list[RawDelivery]]] = {}
         self._unconfirmed: dict[int, int] = {}
-        self._batches: dict[int, Batch] = {}
+        self._packets: dict[int, model.SentPacket] = {}
         self._unconfirmed_bytes = 0
         nursery.start_soon(broker.run_until_lost)
         nursery.start_soon(self._run_results)
@@ -79,8 +78,8 @@ class RelaySession:
             for message in action.messages:
                 size = self._unconfirmed[message.id] = len(message.body) + 1024  # allows for the headers
                 self._unconfirmed_bytes += size
-                if action.batch:
-                    self._batches[message.id] = action.batch
+                if action.sent:
+                    self._packets[message.id] = action.sent
         self.broker.publish(action.messages)
 
     async def _run_deliveries(self, batches: trio.MemoryReceiveChannel[list[RawDelivery]], to_event: ToEvent) -> None:
@@ -95,8 +94,8 @@ class RelaySession:
                 self._post(model.PublishesSettled(awaited))
             for result in results:
                 self._unconfirmed_bytes -= self._unconfirmed.pop(result.id, 0)
-                if (batch := self._batches.pop(result.id, None)) and result.status is PublishStatus.REJECTED:
-                    self._post(model.PublishesSettled((), (batch,)))
+                if (sent := self._packets.pop(result.id, None)) and result.status is PublishStatus.REJECTED:
+                    self._post(model.PublishesSettled((), (sent,)))
 
     async def _run_events(self) -> None:
         async for event in self.broker.events:

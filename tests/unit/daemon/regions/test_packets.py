@@ -104,6 +104,14 @@ def test_a_packet_that_cannot_be_passed_on_is_dropped(relay, hop):
     assert receive(relay, delivery(batch(), to="us", **{"ttl": 1, "via": ("us",), **hop})) == [Ack(TAG)]
 
 
+@pytest.mark.parametrize(("signer", "expected"), [("eu", ["REJECTED"]), ("plain", []), ("stranger", [])])
+def test_a_transit_relay_reports_a_rejected_batch_only_if_a_relay_signed_it(relay, signer, expected):
+    actions = receive(relay, delivery(batch(), signer, to="us", ttl=1, via=("us",)))
+    sent = [action.sent for action in actions if isinstance(action, model.Publish)]
+    assert len(sent) == 1
+    assert kinds(relay.handle([model.PublishesSettled((), sent)], NOW)) == expected
+
+
 @pytest.mark.parametrize("signer", ["plain", "stranger", "us"])
 def test_only_the_relay_of_a_region_may_sign_its_packets(relay, signer):
     for packet in (batch(), wire.LinkState(region="eu", epoch=2, seq=1), wire.Probe(region="eu", nonce="", sent=0)):
@@ -162,3 +170,28 @@ def test_a_damaged_packet_never_raises_and_never_delivers(relay):
 def test_a_message_from_the_far_future_gets_an_expiration_that_the_broker_accepts(relay):
     (out,) = published(receive(relay, delivery(batch(message(ts=2 * NOW.wall, expires_at=2 * NOW.wall)))))
     assert out.expiration_ms < 2**32
+
+
+@pytest.mark.parametrize("was_resent", [False, True])
+def test_a_message_behind_a_rejected_batch_is_reported_only_if_no_copy_of_that_batch_can_arrive(relay, was_resent):
+    (source,) = [a for a in receive(relay, heartbeats(1)) if isinstance(a, model.Consume) and a.lane is Lane.DATA]
+    to, stream = derive_gid(FLEET, "eu", HUMAN_SALT), {"region": "eu", "stream": source.stream}
+
+    def enqueue(*bodies):
+        inner = [message(body, host="plain", to=to) for body in bodies]
+        queued = [RawDelivery(TAG, "", MSG, to, False, RawHeaders(one.fleet, one.sig), one.body) for one in inner]
+        assert kinds(relay.handle([model.MessagesArrived(source, queued)], NOW)) == ["BATCH"]
+
+    enqueue(b"first", b"second")
+    if was_resent:
+        assert kinds(receive(relay, delivery(wire.BatchMissing(**stream, lane="data", seq=0, attempt=0)))) == ["BATCH"]
+    enqueue(b"behind")
+    again = published(receive(relay, delivery(wire.Rejected(**stream, of="BATCH", seq=0))))
+    batches = [wire.Batch.from_bytes(one.body) for one in again]
+    assert [(one.base, one.seq, *(inner.body for inner in one.messages)) for one in batches] == [
+        (2, 2, b"first"),
+        (2, 3, b"second"),
+        (2, 4, b"behind"),
+    ]
+    failure = published(receive(relay, delivery(wire.Rejected(**stream, of="BATCH", seq=4))))
+    assert [one.headers["kind"] for one in failure] == (["SEND"] if was_resent else ["FAILED"])  # SEND: a dead letter

@@ -19,7 +19,7 @@ from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.core.model.tiers import Lane
 from fleettrio.daemon.broker.port import CONTENT_TYPE, RawPublish
 from fleettrio.daemon.regions.routing.context import Context
-from fleettrio.daemon.regions.routing.model import HOME, Connection, Publish
+from fleettrio.daemon.regions.routing.model import HOME, Connection, Publish, SentPacket
 from fleettrio.daemon.regions.routing.packets import SignedPacket, relay_trust_error, sign_packet
 from fleettrio.daemon.regions.routing.routes import Graph, Path
 from fleettrio.daemon.regions.routing.topology import RELAY, home_key, link_key
@@ -171,7 +171,8 @@ class Links:
             body=signed.body,
         )
         connection = Connection(region, lane, index) if link.settings.uris else Connection(HOME, lane)
-        self._context.emit(Publish(connection, (message,), True, packet if isinstance(packet, Batch) else None))
+        sent = SentPacket(packet, region, hop, is_trusted=not signed.trust_error)
+        self._context.emit(Publish(connection, (message,), may_drop=True, sent=sent))
 
     # --- probing
 

@@ -11,7 +11,7 @@ from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import Binding, Queue
 from fleettrio.daemon.broker.port import PublishResult, RawDelivery, RawPublish
 from fleettrio.ids import Gid, HostId
-from fleettrio.wire.relay import Batch
+from fleettrio.wire.relay import Hop, Packet
 
 HOME = ""
 """The `Connection.region` of the relay's own broker."""
@@ -23,6 +23,16 @@ class Connection(msgspec.Struct, frozen=True):
     region: str
     lane: Lane
     index: int = 0
+
+
+class SentPacket(msgspec.Struct, frozen=True):
+    """A packet on its way to the relay of `neighbour`."""
+
+    packet: Packet
+    neighbour: str
+    hop: Hop
+    is_trusted: bool
+    """Whether this relay trusts its signer. It also passes on packets that it does not trust."""
 
 
 # --- events -------------------------------------------------------------------------------------
@@ -88,8 +98,8 @@ class PublishesSettled(msgspec.Struct, frozen=True):
     """Publish results from any session."""
 
     results: Sequence[PublishResult]
-    rejected: Sequence[Batch] = ()
-    """The batches that the broker of a link will never accept."""
+    rejected: Sequence[SentPacket] = ()
+    """The packets that the broker of a link will never accept."""
 
 
 Event = (
@@ -114,8 +124,8 @@ class Publish(msgspec.Struct, frozen=True):
     connection: Connection
     messages: Sequence[RawPublish]
     may_drop: bool
-    batch: Batch | None = None
-    """The batch that the message carries, if it does."""
+    sent: SentPacket | None = None
+    """The packet that the message carries, if it does."""
 
 
 class Declare(msgspec.Struct, frozen=True):

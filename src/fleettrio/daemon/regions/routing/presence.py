@@ -30,6 +30,8 @@ from fleettrio.wire.relay import Hop, InnerMessage, PresenceBatch
 from fleettrio.wire.signing import Parsed, Refusal
 
 FLUSH_INTERVAL_S = 0.25
+ALONE_S = 3600.0
+"""How long each presence message gets a packet of its own, after a broker has rejected a packet."""
 
 
 class PresenceFlood:
@@ -51,6 +53,7 @@ class PresenceFlood:
         self._latest: dict[str, tuple[int, int]] = {}
         self._unsent: list[InnerMessage] = []
         self._flush_at = 0.0
+        self._alone_until = 0.0
 
     def on_local(self, deliveries: Sequence[RawDelivery]) -> None:
         """Queue the presence of local hosts. A message with a `hop` header is one that this relay imported."""
@@ -64,11 +67,16 @@ class PresenceFlood:
         context, epoch = self._context, self._link_state.epoch
         if context.now.mono < self._flush_at:
             return
-        while count := batch_length(self._unsent):
+        while self._unsent:
+            count = 1 if context.now.mono < self._alone_until else batch_length(self._unsent)
             self._flush_at = context.now.mono + FLUSH_INTERVAL_S
             first, self._unsent = tuple(self._unsent[:count]), self._unsent[count:]
             batch = PresenceBatch(region=context.region, epoch=epoch, seq=context.next_serial(), messages=first)
             self._links.flood(sign_packet(context, batch, context.region), self._link_state.graph)
+
+    def on_rejected(self) -> None:
+        """Stop combining presence. The next heartbeats replace what was lost."""
+        self._alone_until = self._context.now.mono + ALONE_S
 
     def on_batch(self, batch: PresenceBatch, signed: SignedPacket, hop: Hop) -> None:
         """Flood and publish another region's batch, unless a later one has arrived."""

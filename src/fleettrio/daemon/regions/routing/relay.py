@@ -6,6 +6,7 @@
 
 The first relay writes the whole route into `hop.via`, so relays with different views of the network cannot form a loop.
 A transit relay keeps no state. It drops a packet that it cannot pass on, and the sender retransmits on a new route.
+If a broker will never accept a packet, the sender is told, since retransmitting would not help (`rejections`).
 
 A `Relay` lasts for one session with the home broker. It needs no recovery, because every message that it has not
 finished is still in a durable queue.
@@ -26,6 +27,7 @@ from fleettrio.daemon.regions.routing.linkstate import LinkStateDatabase
 from fleettrio.daemon.regions.routing.packets import SignedPacket, read_hop, read_packet, verify_inner
 from fleettrio.daemon.regions.routing.presence import PresenceFlood
 from fleettrio.daemon.regions.routing.receiver import Receiver
+from fleettrio.daemon.regions.routing.rejections import note_rejection, notice_for
 from fleettrio.daemon.regions.routing.reports import Reports
 from fleettrio.daemon.regions.routing.routes import RouteTable
 from fleettrio.daemon.regions.routing.sender import CONTROL_WINDOW, POLL_S, Sender
@@ -113,9 +115,25 @@ class Relay:
 
     def _on_settled(self, event: model.PublishesSettled) -> None:
         self._home.on_results(event.results)
-        for batch in event.rejected:
-            for sender in self._senders.values():
-                sender.on_rejected(batch)
+        for sent in event.rejected:
+            self._report_rejection(sent)
+
+    def _report_rejection(self, sent: model.SentPacket) -> None:
+        note_rejection(self.context, self.links, sent)
+        if (addressed := notice_for(self.context.region, sent)) is None:
+            return
+        notice, path = addressed
+        if path == (self.context.region,):
+            self._on_rejected(notice)
+        else:
+            self.links.send_along(notice, path)
+
+    def _on_rejected(self, notice: wire.Rejected) -> None:
+        if notice.of == wire.PresenceBatch.kind:
+            self._presence.on_rejected()
+            return
+        for sender in self._senders.values():
+            sender.on_rejected(notice)
 
     def _apply_fleet(self, file: bytes) -> None:
         before, self._fleet = self._fleet, self.context.fleet
@@ -220,3 +238,5 @@ class Relay:
             case wire.BatchAck() | wire.BatchMissing():
                 if sender := self._senders.get((packet.region, Lane(packet.lane))):
                     sender.on_response(packet)
+            case wire.Rejected():
+                self._on_rejected(packet)

@@ -10,6 +10,8 @@ Invariants:
    exception is a revocation, after which the backlog is checked at once.
 4. A message is refused for an unknown host or key only after this host has fetched its queued fleet files.
 5. Nothing from a revoked key or to a revoked host is sent, even again. A stream that holds such a message is replaced.
+6. If a broker rejects a batch of several messages, they and all later ones are sent again singly, under new numbers.
+   The receiver discards the later batches that wait behind the gap. A message that is rejected alone fails.
 """
 
 import collections
@@ -40,7 +42,7 @@ from fleettrio.daemon.regions.routing.packets import (
 from fleettrio.daemon.regions.routing.reports import BROKER_FAILURES, Reports
 from fleettrio.daemon.regions.routing.routes import Path
 from fleettrio.wire.envelope import Envelope, Kind
-from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, Hop, InnerMessage
+from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, Hop, InnerMessage, Rejected
 from fleettrio.wire.signing import Parsed, Refusal
 
 PREFETCH = 256
@@ -58,6 +60,7 @@ class _Message(msgspec.Struct, frozen=True, gc=False):
     delivery: RawDelivery
     item: Parsed
     inner: InnerMessage
+    travels_alone: bool = False
 
 
 class _Stream(msgspec.Struct):
@@ -71,6 +74,8 @@ class _Stream(msgspec.Struct):
     next_seq: int = 0
     attempt: int = 0
     must_resend: bool = False
+    resent_below: int = 0
+    """The unacknowledged batches below this number have been sent more than once."""
     poll_at: float = 0
     poll_interval_s: float = POLL_S
     release_at: float = 0
@@ -79,6 +84,18 @@ class _Stream(msgspec.Struct):
     def schedule_poll(self, now: float, interval_s: float = POLL_S) -> None:
         self.poll_interval_s = min(interval_s, MAX_POLL_S)
         self.poll_at = now + self.poll_interval_s
+
+    def take(self, seq: int) -> list[_Message]:
+        """Remove a batch from those in flight, and return its messages."""
+        messages = self.in_flight.pop(seq)
+        self.in_flight_bytes -= sum(message.inner.size for message in messages)
+        return messages
+
+    def next_batch_length(self, window: int) -> int:
+        """Return how many queued messages go into the next batch. Those that travel alone are at the front."""
+        if self.queued[0].travels_alone:
+            return 1
+        return batch_length((message.inner for message in self.queued), window)
 
 
 class Sender:
@@ -164,19 +181,27 @@ class Sender:
         if response.seq == next(iter(stream.in_flight)):
             stream.schedule_poll(self._context.now.mono)
         failures = {failure.index: failure.reason for failure in response.failures}
-        for index, message in enumerate(stream.in_flight.pop(response.seq)):
-            stream.in_flight_bytes -= message.inner.size
+        for index, message in enumerate(stream.take(response.seq)):
             if index in failures:
                 self._fail(message, failures[index], f"in region {self._region}")
             else:
                 self._context.emit(Ack(message.delivery.tag))
 
-    def on_rejected(self, batch: Batch) -> None:
-        """Fail the messages of a batch that cannot cross its first link, since it would block the stream."""
-        if (stream := self._stream) and stream.id == batch.stream:
-            for message in stream.in_flight.pop(batch.seq, ()):
-                stream.in_flight_bytes -= message.inner.size
-                self._fail(message, BROKER_REJECTED, f"on the way to region {self._region}")
+    def on_rejected(self, notice: Rejected) -> None:
+        """Replace a batch that can never be acknowledged, since it would block the stream."""
+        stream = self._stream
+        if stream is None or stream.id != notice.stream or notice.seq not in stream.in_flight:
+            return
+        has_arrived = notice.of == BatchAck.kind
+        if len(stream.in_flight[notice.seq]) == 1 and not has_arrived:
+            (message,) = stream.take(notice.seq)
+            self._fail(message, BROKER_REJECTED, f"on the way to region {self._region}")
+            return
+        numbers = [seq for seq in stream.in_flight if seq >= notice.seq]
+        messages = [message for seq in numbers for message in stream.take(seq)]
+        if has_arrived or notice.seq < stream.resent_below:  # then no gap may have held the later batches back
+            self._reports.mark_in_doubt(message.item.leaf for message in messages)
+        stream.queued.extendleft(msgspec.structs.replace(one, travels_alone=True) for one in reversed(messages))
 
     def advance(self, path: Path, control_window: int) -> None:
         """Send whatever is due along `path`, which is empty if the region is unreachable or must wait."""
@@ -213,6 +238,7 @@ class Sender:
         now = self._context.now.mono
         if stream.must_resend:
             stream.must_resend, stream.attempt = False, stream.attempt + 1
+            stream.resent_below = stream.next_seq
             stream.schedule_poll(now)
             self._abandon_copies(stream)
             for seq in stream.in_flight:
@@ -230,7 +256,7 @@ class Sender:
         window = DATA_WINDOW * connections if self._lane is Lane.DATA else control_window
         while stream.queued and stream.in_flight_bytes < window:
             batch = []
-            for _ in range(batch_length((message.inner for message in stream.queued), window)):
+            for _ in range(stream.next_batch_length(window)):
                 message = stream.queued.popleft()
                 if failure := self._failure(message, path):
                     self._fail(message, *failure)
