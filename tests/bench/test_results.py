@@ -102,6 +102,13 @@ def test_tables_show_names_instead_of_ids_in_80_columns(capsys: pytest.CaptureFi
     assert any(line.startswith("missed: cost of 1,000 things (pure Python)") for line in lines)
 
 
+def test_table_has_no_column_without_content(capsys: pytest.CaptureFixture[str]) -> None:
+    print_rows([row("a", "a", "ms", Samples((1.0,)), Samples((6.0,)), peer_name="pure Python")])
+    heading, _, figures = capsys.readouterr().out.strip().splitlines()[:3]
+    assert heading.split() == ["fleettrio", "compared", "with", "ratio"]
+    assert figures.endswith("6.00 ×")
+
+
 @pytest.mark.parametrize(
     ("values", "shown"), [((5.0,), "-"), ((100.0, 100.1, 100.2), "<1%"), ((9.0, 10.0, 11.0), "5%")]
 )

@@ -8,6 +8,7 @@ is one message sent between two hosts through the broker. Each benchmark's docst
   `metrics_cost`, `peek_time` and `overview_time`. The benchmark `growth` is the package `tenfold`.
 - Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data`, `scraper`,
   `sshd`, `tap`, `busy_agents`, `installed_hook` and `live_blocks`.
+- The user's own broker: `user_broker` and `isolation`.
 - Load generators, started through `processes`: `traffic`, `readers` and `beats`.
 - Results: `samples`, `hop_result`, `hop_rounds`, `results` and `reporting`.
 - Profiler: `profiling`. The regression gate is outside the package, in the checkout's `benchmarks/gate`.

@@ -1,24 +1,41 @@
 """`fleettrio bench`: measure messaging cost, throughput and latency against other clients on this machine."""
 
+import os
 import pathlib
 
 import click
 
 from fleettrio.bench import BENCHMARKS, HEADLINE
 from fleettrio.cli.common.pipes import output_pipe
+from fleettrio.config.broker import BrokerSettings
 
 _PLOT = "plot"
 _ROUNDS, _HEADLINE_ROUNDS = 7, 3
 
 
+class _Kind(click.Choice[str]):
+    """The name of a benchmark. A broker's URI in its place is not quoted, because it may hold a password."""
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        if "://" in value:
+            self.fail("give a broker's URI with --broker", param, ctx)
+        return super().convert(value, param, ctx)
+
+
 @click.command(
-    epilog="\b\nExamples:\n  fleettrio bench\n  fleettrio bench hop\n  fleettrio bench all --json out.json\n"
+    epilog="\b\nExamples:\n  fleettrio bench\n"
+    "  fleettrio bench --broker amqps://admin@mq.example/fleet \\\n"
+    "    --password-file admin.password --ca-file ca.pem\n"
+    "  fleettrio bench hop\n  fleettrio bench all --json out.json\n"
     "  fleettrio bench micro --compare out.json    # exit 3 on a regression\n"
     "  fleettrio bench hop --profile flames        # two flame graphs\n"
     "  fleettrio bench plot --out charts",
 )
-@click.argument("kind", metavar="[KIND]", type=click.Choice([HEADLINE, *BENCHMARKS, "all", _PLOT]), required=False)
+@click.argument("kind", metavar="[KIND]", type=_Kind([HEADLINE, *BENCHMARKS, "all", _PLOT]), required=False)
 @click.argument("files", metavar="[CSV]...", nargs=-1, type=click.Path(path_type=pathlib.Path))
+@click.option("--broker", metavar="URI", help="Measure this LavinMQ or RabbitMQ broker instead of a private one.")
+@click.option("--password-file", metavar="FILE", help="Read the password of the user in URI from FILE.")
+@click.option("--ca-file", metavar="FILE", help="Verify the broker with the CA certificates (PEM) in FILE.")
 @click.option(
     "--json",
     "json_file",
@@ -49,6 +66,9 @@ _ROUNDS, _HEADLINE_ROUNDS = 7, 3
 def bench(
     kind: str | None,
     files: tuple[pathlib.Path, ...],
+    broker: str | None,
+    password_file: str | None,
+    ca_file: str | None,
     json_file: str | None,
     compare: pathlib.Path | None,
     rounds: int | None,
@@ -90,12 +110,20 @@ def bench(
     plot       draw PNG charts from the given CSV files, or from
                benchmarks/results in this checkout
 
-    Starts and stops its own broker and daemons, and reports progress on standard error. Absolute figures depend on
-    machine load, so rely on the ratios within a run.
+    Starts and stops its own daemons and RabbitMQ, which is downloaded if it is missing, and reports progress on
+    standard error. Absolute figures depend on machine load, so rely on the ratios within a run.
+
+    With --broker, headline measures two hosts on this machine through your broker. They use only exchanges and queues
+    whose names begin with `fleettrio-bench.`, and these are removed afterwards, so the virtual host may be that of a
+    live fleet. The login needs all permissions for such names.
     """
     kind = kind or ("all" if record else HEADLINE)
     if kind == HEADLINE and record:
         raise click.UsageError("--record does not apply to headline; name another benchmark, or all")
+    if broker is None and (password_file is not None or ca_file is not None):
+        raise click.UsageError("--password-file and --ca-file require --broker")
+    if broker is not None and kind != HEADLINE:
+        raise click.UsageError(f"--broker applies only to headline, not to {kind}")
     if kind == _PLOT:
         if json_file or compare or record or profile:
             raise click.UsageError("plot accepts only CSV files and --out")
@@ -106,11 +134,34 @@ def bench(
         raise click.UsageError(f"--profile applies only to hop, not to {kind}")
     from fleettrio.bench.main import run_bench
 
+    settings = None if broker is None else _broker_settings(broker, password_file, ca_file)
     names = list(BENCHMARKS) if kind == "all" else [kind]
     rounds = rounds or (_HEADLINE_ROUNDS if kind == HEADLINE else _ROUNDS)
     with output_pipe(json_file or "", is_binary=False) as pipe:
         json = pipe or (None if json_file is None else pathlib.Path(json_file))
-        return run_bench(names, rounds=rounds, json=json, compare=compare, is_recorded=record, profile=profile)
+        return run_bench(
+            names, rounds=rounds, json=json, compare=compare, is_recorded=record, profile=profile, broker=settings
+        )
+
+
+def _broker_settings(text: str, password_file: str | None, ca_file: str | None) -> BrokerSettings:
+    """Check the options that describe the user's broker. No error quotes the URI, which may hold a password."""
+    from fleettrio.cli.common.broker_option import parse_broker
+    from fleettrio.cli.fleet.login_files import read_certificates
+    from fleettrio.config.settings import load_config
+
+    allow_plaintext = load_config(os.environ).broker_section.allow_plaintext
+    uri = parse_broker(text, password_file, ca_file, allow_plaintext=allow_plaintext)
+    if uri.user not in ("", "guest") and not (uri.password or password_file):
+        raise click.UsageError("the user in --broker has no password; use --password-file")
+    if ca_file is not None:
+        read_certificates(ca_file, "--ca-file")
+    return BrokerSettings(
+        uris=(text,),
+        password_file=os.path.abspath(password_file) if password_file else "",
+        ca_file=os.path.abspath(ca_file) if ca_file else "",
+        allow_plaintext=allow_plaintext,
+    )
 
 
 def _plot(files: tuple[pathlib.Path, ...], out: pathlib.Path) -> int:

@@ -1,4 +1,4 @@
-"""State shared by the benchmarks of one run: round count, progress output, scratch folder and private broker."""
+"""State shared by the benchmarks of one run: round count, progress output, scratch folder and broker."""
 
 import contextlib
 import os
@@ -10,6 +10,11 @@ import time
 from types import TracebackType
 from typing import Self
 
+from fleettrio.bench.hop_result import cpu_s
+from fleettrio.bench.user_broker import UserBroker
+from fleettrio.cli.common.downloads import reporting
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.deploy.broker.download import ensure_rabbitmq
 from fleettrio.testing.broker_node import BrokerNode
 
 ROUNDS = 7
@@ -51,13 +56,26 @@ class Context:
         self._stack = contextlib.ExitStack()
         self._stack.callback(shutil.rmtree, self.folder, ignore_errors=True)
         self._broker: BrokerNode | None = None
+        self.user_broker: UserBroker | None = None
+
+    def use_broker(self, settings: BrokerSettings) -> None:
+        """Use the user's own broker instead of a private one. Raises `FleetTrioError` if its login is of no use."""
+        self.user_broker = self._stack.enter_context(UserBroker(settings, self.folder))
 
     def broker(self) -> BrokerNode:
-        """Return the private broker, starting it on first use."""
+        """Return the private broker, starting it on first use. RabbitMQ is downloaded if it is missing."""
+        assert self.user_broker is None, "this benchmark needs control of the broker"
         if self._broker is None:
+            self.progress.end()
+            with reporting() as reporter:
+                ensure_rabbitmq(reporter)
             self.progress.step("starting a private broker")
             self._broker = self._stack.enter_context(BrokerNode(self.folder / "broker"))
         return self._broker
+
+    def broker_cpu_s(self) -> float:
+        """Return the CPU time that the private broker has used, or 0 for the user's own."""
+        return 0.0 if self.user_broker else cpu_s(self.broker().pid)
 
     @property
     def started_broker(self) -> BrokerNode | None:

@@ -129,9 +129,12 @@ def _client(spec: AgentSpec, mode: str) -> Iterator[None]:
 def _stream(spec: AgentSpec, mode: str = "stream", **params: str) -> Iterator[None]:
     """Attach a long-running process. On exit, wait for the daemon to stop it, or it would outlive the daemon."""
     gid = spec.attach(command=spec.reader(mode), stream=True, **params).gid
-    yield
     programs = spec.host.paths.state_dir / "streams"
-    wait_until(f"the program of {spec.name} has ended", lambda: not any(programs.glob(f"{gid}-*")))
+    try:
+        yield
+    finally:
+        if spec.host.is_up:
+            wait_until(f"the program of {spec.name} has ended", lambda: not any(programs.glob(f"{gid}-*")))
 
 
 @contextlib.contextmanager

@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import functools
+import operator
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -142,8 +143,7 @@ class HostPair:
         Messages go round-robin to the first `readers` agents, or to all of them. Raises `MeasurementFailed` unless the
         sink receives each accepted message exactly once. `when_sent` is called once the broker has them all.
         """
-        pids = [self.alpha.pid, self.beta.pid, self._context.broker().pid]
-        before = [*map(cpu_s, pids)]
+        before = self.cpu_times()
         receiving = Task(socket=str(self.beta.paths.socket), tokens=self.tokens[:readers], count=count)
         tokens = [self.alpha.operator_token] * pattern.connections
         sending = Task(
@@ -163,12 +163,16 @@ class HostPair:
             received = _read_report(sink)
         compare_counts(sent, received, count)
         self.wait_idle()
-        alpha_s, beta_s, broker_s = (cpu_s(pid) - begun for pid, begun in zip(pids, before, strict=True))
+        alpha_s, beta_s, broker_s = map(operator.sub, self.cpu_times(), before, strict=True)
         written = dict(zip(sent.ids, sent.at, strict=True))
         latencies = [at - written[msg_id] for msg_id, at in zip(received.ids, received.at, strict=True)]
         return HopResult(
             count, received.ended - sent.began, alpha_s, beta_s, broker_s, sent.cpu + received.cpu, latencies
         )
+
+    def cpu_times(self) -> tuple[float, float, float]:
+        """Return the CPU seconds that alpha, beta and the broker have used."""
+        return cpu_s(self.alpha.pid), cpu_s(self.beta.pid), self._context.broker_cpu_s()
 
     def indexed_hop(self, count: int, **options: Any) -> HopResult:
         """Like `hop`, and then let the daemons index the messages, which would slow down the next measurement."""

@@ -9,15 +9,18 @@ import msgspec
 
 from fleettrio.bench import BENCHMARKS, HEADLINE
 from fleettrio.bench.context import ROUNDS, Context
+from fleettrio.bench.peers import BASELINE, CELERY
 from fleettrio.bench.reporting import report
 from fleettrio.bench.reporting.environment import commit, environment, load
 from fleettrio.bench.reporting.recorded import results_folder, write_csv
 from fleettrio.bench.results import ResultsUnreadable, Row, Run, read_results, regressions
 from fleettrio.cli.common.output import echo, note, print_error, warn
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 
 _EXIT_REGRESSION = 3
+_OWN_BROKER = "given with --broker"
 
 Measure = Callable[[Context], Iterator[Row]]
 
@@ -30,12 +33,14 @@ def run_bench(
     compare: pathlib.Path | None = None,
     is_recorded: bool = False,
     profile: pathlib.Path | None = None,
+    broker: BrokerSettings | None = None,
 ) -> int:
     """Run the named benchmarks and return the exit code: 0, 3 for a regression against `compare`, 130 if interrupted.
 
     If `profile` is set, `hop` writes flame graphs to that folder instead of measuring. After an interruption or
     failure, the results so far are still printed, and all started processes are stopped. Only a benchmark that finishes
     replaces its recorded results. Raises FleetTrioError if a benchmark cannot run or a file is unusable.
+    `broker` is the user's own broker, which only the headline can use.
     """
     earlier = read_results(compare) if compare else None
     if isinstance(json, pathlib.Path):
@@ -46,12 +51,16 @@ def run_bench(
     load_before = load()
     try:
         with stopped_by_signals(), Context(rounds=rounds, profile=profile) as context:
+            if broker:
+                context.use_broker(broker)
             try:
                 for name in names:
                     _measure(name, context, rows, folder, load_before)
             finally:
                 context.progress.end()
                 metadata.update(environment(context.started_broker, load_before))
+                if broker:
+                    metadata["broker"] = _OWN_BROKER
     except KeyboardInterrupt:
         note("interrupted; all benchmark processes have been stopped")
         _show(names, rows, metadata)
@@ -88,12 +97,23 @@ def _show(names: Sequence[str], rows: Sequence[Row], metadata: dict[str, str]) -
     if len(names) > 1:
         report.print_goals(rows)
     if HEADLINE in names:
-        echo("The baseline is pika with encryption, signatures, deduplication, fsync and receipts, but no daemon.")
-        echo("Celery runs with its durable settings, but does not sign, encrypt or keep history.")
-        echo(f"Measured on {metadata['machine']}; load average at start: {metadata['load']}.")
-        echo("To run every benchmark: fleettrio bench all")
+        _explain_headline(metadata)
     else:
         report.print_environment(metadata)
+
+
+def _explain_headline(metadata: dict[str, str]) -> None:
+    echo(f"Measured on {metadata['machine']}; load average at start: {metadata['load']}.")
+    if metadata["broker"] == _OWN_BROKER:
+        echo("Both hosts ran on this machine, so each message went to your broker and back.")
+        return
+    if BASELINE.is_installed:
+        echo("The baseline is pika with encryption, signatures, deduplication, fsync and receipts, but no daemon.")
+    if CELERY.is_installed:
+        echo("Celery runs with its durable settings, but does not sign, encrypt or keep history.")
+    if missing := [peer.library for peer in (BASELINE, CELERY) if not peer.is_installed]:
+        echo(f"For more comparisons, add {' and '.join(missing)} to fleettrio's Python environment.")
+    echo("To measure your own broker: fleettrio bench --broker URI")
 
 
 def _report_regressions(rows: Sequence[Row], earlier: Sequence[Row]) -> int:

@@ -49,6 +49,10 @@ class Peer:
     expected_share: float
     options: tuple[str, ...] = ()
 
+    @property
+    def is_installed(self) -> bool:
+        return importlib.util.find_spec(self.library) is not None
+
 
 BASELINE = Peer("baseline", "baseline.py", "pika", 0.0)
 """The peer with fleettrio's guarantees. Its rate depends on the disk, so it has no expected share."""
@@ -191,7 +195,7 @@ def command_of(peer: Peer) -> list[str]:
     root = checkout()
     folder = root / "benchmarks" / "peers" if root else pathlib.Path(__file__).with_name("peer_programs")
     file = folder / peer.file
-    if importlib.util.find_spec(peer.library) is None:
+    if not peer.is_installed:
         raise PeerMissing(
             f"the {peer.name} peer needs {peer.library}, which is not installed; run `pip install {peer.library}`"
         )

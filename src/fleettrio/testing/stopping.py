@@ -7,19 +7,28 @@ from typing import NoReturn
 
 import trio
 
-__all__ = ("run_until_stopped", "stopped_by_signals")
+__all__ = ("run_until_stopped", "signals_ignored", "stopped_by_signals")
 
-_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+
+def _signals() -> list[signal.Signals]:
+    """Return the signals that stop a program. Under `nohup`, closing its terminal does not."""
+    is_detached = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+    return [signal.SIGINT, signal.SIGTERM, *([] if is_detached else [signal.SIGHUP])]
+
+
+def stopped_by_signals() -> contextlib.AbstractContextManager[None]:
+    """Raise `KeyboardInterrupt` on the first such signal, and ignore later ones so that clean-up can finish."""
+    return _handled(lambda *_: _stop())
+
+
+def signals_ignored() -> contextlib.AbstractContextManager[None]:
+    """Ignore these signals during a clean-up that must finish."""
+    return _handled(lambda *_: None)
 
 
 @contextlib.contextmanager
-def stopped_by_signals() -> Iterator[None]:
-    """Raise `KeyboardInterrupt` on the first SIGINT or SIGTERM, and ignore later ones so that clean-up can finish."""
-
-    def stop(_number: int, _frame: object) -> None:
-        _stop()
-
-    previous = {number: signal.signal(number, stop) for number in _SIGNALS}
+def _handled(handle: Callable[..., None]) -> Iterator[None]:
+    previous = {number: signal.signal(number, handle) for number in _signals()}
     try:
         yield
     finally:
@@ -35,7 +44,7 @@ def run_until_stopped[T](main: Callable[[], Awaitable[T]]) -> T:
     """
 
     async def run() -> T:
-        with trio.open_signal_receiver(*_SIGNALS) as signals:
+        with trio.open_signal_receiver(*_signals()) as signals:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_cancel, signals, nursery.cancel_scope)
                 result = await main()
@@ -58,6 +67,6 @@ async def _cancel(signals: AsyncIterator[int], scope: trio.CancelScope) -> None:
 
 
 def _stop() -> NoReturn:
-    for number in _SIGNALS:
+    for number in _signals():
         signal.signal(number, signal.SIG_IGN)
     raise KeyboardInterrupt

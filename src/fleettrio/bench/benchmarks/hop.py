@@ -78,9 +78,9 @@ def run_rounds(context: Context, pairs: Mapping[str, HostPair], with_peers: Iter
     return rounds
 
 
-def baseline_rows(rounds: Rounds, ours: str) -> Iterator[Row]:
-    """Compare an implementation with the baseline. `pure` is a portability fallback, so it has no goal."""
-    labels, peer = _labels(rounds, ours), BASELINE.name
+def baseline_rows(rounds: Rounds, ours: str, peer: str = BASELINE.name) -> Iterator[Row]:
+    """Compare an implementation with the baseline, unless `peer` is empty. `pure` is a fallback, and has no goal."""
+    labels = _labels(rounds, ours)
     goal = ratio_at_least(1) if ours == "compiled" else None
     notes = (f"sent over {rounds.patterns[ours]}",)
     yield rounds.row("hop.baseline", TITLE, "msg/s", rate, ours, peer, goal=goal, notes=notes, **labels)

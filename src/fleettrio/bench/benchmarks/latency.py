@@ -20,6 +20,7 @@ import pathlib
 import sqlite3
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
 
 from fleettrio.bench.benchmarks.hop import implementations
 from fleettrio.bench.benchmarks.many_agents import rss_mib
@@ -51,6 +52,7 @@ _ROWS = {
 _GOALS = {"stream": ratio_at_least(1 / 2.5), "pull": ratio_at_least(1 / 2.2)}
 """By the answering agent's delivery path: how much longer than the baseline's the median round trip may be."""
 _TRIP = "request and reply round trip"
+MEDIAN_ID, MEDIAN_TITLE = "latency.baseline", f"{_TRIP}, stream agent: median"
 _DISK = "SQLite commits"
 _COMMITS = 4
 """Number of sequential commits in a round trip. Each depends on the previous one, so they cannot be grouped."""
@@ -99,6 +101,21 @@ def measure_round_trips(
         yield row("room.commits", title, "ms", _ms(trips[_DISK], 0.5), theirs, peer_name="aio-pika")
 
 
+def measure_round_trip(context: Context, pair: HostPair, *, with_baseline: bool) -> Row:
+    """Time only the median round trip to a stream agent."""
+    ours, peer = "round trip", BASELINE.name if with_baseline else ""
+    with (
+        run_agent(pair.beta, PATHS["stream"], context.folder, answers=True) as answering,
+        pair.alpha.client() as client,
+    ):
+        pair.wait_known(answering.address)
+        cases: dict[str, Callable[[int], list[float]]] = {ours: functools.partial(round_trips, client, answering)}
+        if with_baseline:
+            cases[peer] = functools.partial(Peers(context).trips, BASELINE)
+        trips, failures = _time_cases(context, cases, context.rounds)
+    return _trip_row(MEDIAN_ID, MEDIAN_TITLE, 0.5, trips, failures, ours, peer, **pair.labels)
+
+
 def _time_cases(
     context: Context, cases: Mapping[str, Callable[[int], list[float]]], rounds: int
 ) -> tuple[dict[str, list[list[float]]], dict[str, str]]:
@@ -125,13 +142,25 @@ def _round_trip_rows(
         for peer in peers:
             row_id, title = _ROWS[peer.name].format(variant + suffix), f"{_TRIP}, {path} agent: {label}"
             goal = _GOALS[path] if peer is BASELINE and pair.implementation == "compiled" and not suffix else None
-            common = {"peer_name": peer.name, "goal": goal, **labels}
-            if ours in failures:
-                yield failed_row(row_id, title, "ms", failures[ours], **common)
-            elif peer.name in failures:
-                yield row(row_id, title, "ms", _ms(trips[ours], share), notes=[failures[peer.name]], **common)
-            else:
-                yield row(row_id, title, "ms", _ms(trips[ours], share), _ms(trips[peer.name], share), **common)
+            yield _trip_row(row_id, title, share, trips, failures, ours, peer.name, goal=goal, **labels)
+
+
+def _trip_row(
+    row_id: str,
+    title: str,
+    share: float,
+    trips: dict[str, list[list[float]]],
+    failures: dict[str, str],
+    ours: str,
+    peer: str,
+    **labels: Any,
+) -> Row:
+    """Compare the quantile `share` of the cases `ours` and `peer`, which may have failed or not have run."""
+    if ours in failures:
+        return failed_row(row_id, title, "ms", failures[ours], peer_name=peer, **labels)
+    theirs = _ms(trips[peer], share) if peer in trips else None
+    notes = [failures[peer]] if peer in failures else []
+    return row(row_id, title, "ms", _ms(trips[ours], share), theirs, peer_name=peer, notes=notes, **labels)
 
 
 def _ms(rounds: list[list[float]], share: float) -> Samples:

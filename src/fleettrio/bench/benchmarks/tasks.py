@@ -16,6 +16,7 @@ import contextlib
 import functools
 import itertools
 import math
+import operator
 import os
 import sys
 import time
@@ -25,7 +26,7 @@ import fleettrio
 from fleettrio.bench.benchmarks.many_agents import rss_mib
 from fleettrio.bench.benchmarks.pool import attach
 from fleettrio.bench.context import Context
-from fleettrio.bench.hop_result import HopResult, cpu_s
+from fleettrio.bench.hop_result import HopResult
 from fleettrio.bench.hop_rounds import Rounds, rate
 from fleettrio.bench.host_pair import BODY, HostPair
 from fleettrio.bench.peers import CELERY, Peer, PeerMissing, Peers
@@ -52,7 +53,8 @@ def measure(
     context: Context, tasks: int = 3_000, large: int = 30_000, small: int = 1_000, calls: int = 50
 ) -> Iterator[Row]:
     """Measure the defaults with batches of each size and sequential calls, then batches of `tasks` with a prefetch."""
-    with HostPair(context, agents=0) as pair, _Pool(context, pair, min(context.rounds, _MAX_ROUNDS)) as pool:
+    rounds = min(context.rounds, _MAX_ROUNDS)
+    with HostPair(context, agents=0) as pair, _Pool(context, pair, rounds, Peers(context)) as pool:
         with pool.serving():
             yield _rate_row("tasks.rate.default.small", pool.batches(small), small, goal=_DEFAULT_GOAL)
             batches = pool.batches(tasks)
@@ -68,15 +70,22 @@ def measure(
             yield _rate_row("tasks.rate", pool.batches(tasks), tasks, _PREFETCH, ratio_at_least(1))
 
 
-def measure_batch(context: Context, pair: HostPair, tasks: int) -> Row:
+def measure_batch(context: Context, pair: HostPair, tasks: int, *, with_celery: bool = False) -> Row:
     """Measure only the default rate in a single batch of `tasks`, on hosts that are already running."""
-    with _Pool(context, pair, rounds=1) as pool, pool.serving():
-        return _rate_row("tasks.rate", pool.batches(tasks), tasks)
+    with _Pool(context, pair, 1, Peers(context) if with_celery else None) as pool, pool.serving():
+        return _rate_row("tasks.rate", pool.batches(tasks), tasks, peer=CELERY.name if with_celery else "")
 
 
-def _rate_row(row_id: str, batches: Rounds, tasks: int, prefetch: int | None = None, goal: Goal | None = None) -> Row:
+def _rate_row(
+    row_id: str,
+    batches: Rounds,
+    tasks: int,
+    prefetch: int | None = None,
+    goal: Goal | None = None,
+    peer: str = CELERY.name,
+) -> Row:
     title = f"{BATCH_TITLE}, batch of {tasks:,}, {_describe(prefetch)}"
-    return batches.row(row_id, title, "tasks/s", rate, _OURS, CELERY.name, goal=goal)
+    return batches.row(row_id, title, "tasks/s", rate, _OURS, peer, goal=goal)
 
 
 def _describe(prefetch: int | None) -> str:
@@ -97,10 +106,10 @@ def _median_ms(calls: HopResult) -> float:
 
 
 class _Pool(contextlib.AbstractContextManager["_Pool"]):
-    """The sender and the workers of both systems. Measure only inside `serving`."""
+    """The sender and the workers of both systems, or only fleettrio's without `peers`. Measure inside `serving`."""
 
-    def __init__(self, context: Context, pair: HostPair, rounds: int) -> None:
-        self._context, self._pair, self._peers, self._rounds = context, pair, Peers(context), rounds
+    def __init__(self, context: Context, pair: HostPair, rounds: int, peers: Peers | None) -> None:
+        self._context, self._pair, self._peers, self._rounds = context, pair, peers, rounds
         self._tokens = [attach(pair.beta, f"w{number}", "worker") for number in range(_WORKERS)]
         token = attach(pair.alpha, "lead", "lead")
         self._client = fleettrio.connect(home=pair.alpha.env["FLEETTRIO_HOME"], token=token)
@@ -119,7 +128,8 @@ class _Pool(contextlib.AbstractContextManager["_Pool"]):
             for token in self._tokens:
                 workers.enter_context(run_process(command, b"", {**self._pair.beta.env, "FLEETTRIO_TOKEN": token}))
             try:
-                workers.enter_context(self._peers.workers(CELERY, _WORKERS, prefetch or _CELERY_DEFAULT_PREFETCH))
+                if self._peers:
+                    workers.enter_context(self._peers.workers(CELERY, _WORKERS, prefetch or _CELERY_DEFAULT_PREFETCH))
             except (PeerMissing, MeasurementFailed) as error:
                 self._celery_failure = str(error)
             wait_until("the sender sees every worker's room", lambda: self._rooms() == [prefetch or 1] * _WORKERS)
@@ -129,20 +139,20 @@ class _Pool(contextlib.AbstractContextManager["_Pool"]):
         return [agent.room for agent in self._client.agents() if agent.room]
 
     def batches(self, count: int) -> Rounds:
-        return self._compare(count, self.batch, self._peers.batch)
+        return self._compare(count, self.batch, Peers.batch)
 
     def calls(self, count: int) -> Rounds:
-        return self._compare(count, self._calls, self._peers.calls)
+        return self._compare(count, self._calls, Peers.calls)
 
     def _compare(
-        self, count: int, ours: Callable[[int], HopResult], theirs: Callable[[Peer, int], HopResult]
+        self, count: int, ours: Callable[[int], HopResult], theirs: Callable[[Peers, Peer, int], HopResult]
     ) -> Rounds:
         rounds = Rounds(self._context, 0, warmup=math.ceil(count / 10))
         rounds.add(_OURS, ours, count)
         if self._celery_failure:
             rounds.failures[CELERY.name] = self._celery_failure
-        else:
-            rounds.add(CELERY.name, functools.partial(theirs, CELERY), count)
+        elif self._peers:
+            rounds.add(CELERY.name, functools.partial(theirs, self._peers, CELERY), count)
         rounds.run(rounds=self._rounds)
         return rounds
 
@@ -155,8 +165,7 @@ class _Pool(contextlib.AbstractContextManager["_Pool"]):
     def _measured(self, count: int, send: Callable[[list[str]], Iterator[fleettrio.Message]]) -> HopResult:
         """Time `count` tasks and check their replies. The CPU time runs on until the daemons have indexed them."""
         texts = [os.urandom(BODY // 2).hex() for _ in range(count)]
-        pids = [self._pair.alpha.pid, self._pair.beta.pid, self._context.broker().pid]
-        before, times = [*map(cpu_s, pids)], [time.perf_counter()]
+        before, times = self._pair.cpu_times(), [time.perf_counter()]
         try:
             for text, reply in zip(texts, send(texts), strict=True):
                 if reply.text != text:
@@ -166,6 +175,6 @@ class _Pool(contextlib.AbstractContextManager["_Pool"]):
             raise MeasurementFailed(f"task {len(times)} of {count} failed: {error}") from None
         self._pair.wait_idle()
         self._pair.wait_indexed()
-        alpha_s, beta_s, broker_s = (cpu_s(pid) - begun for pid, begun in zip(pids, before, strict=True))
+        alpha_s, beta_s, broker_s = map(operator.sub, self._pair.cpu_times(), before, strict=True)
         waits = [ended - began for began, ended in itertools.pairwise(times)]
         return HopResult(count, times[-1] - times[0], alpha_s, beta_s, broker_s, latencies=waits)

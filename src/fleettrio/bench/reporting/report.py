@@ -6,19 +6,21 @@ from fleettrio.bench.results import Row
 from fleettrio.cli.common.output import echo, print_table
 
 _HEADERS = ("fleettrio", "compared with", "ratio", "±", "goal", "status")
-_LEGEND = "A ratio above 1 favours fleettrio, whatever the unit. ± is half the interquartile range of the rounds."
+_RATIO_LEGEND = "A ratio above 1 favours fleettrio, whatever the unit."
+_SPREAD_LEGEND = "± is half the interquartile range of the rounds."
 
 
-def print_rows(rows: Iterable[Row]) -> None:
-    """Print one table, with each name on a line of its own above its figures and notes."""
+def print_rows(rows: Sequence[Row]) -> None:
+    """Print one table, with each name on a line of its own above its figures and notes. Empty columns are omitted."""
     groups: dict[str, list[Row]] = {}
     for row in rows:
         groups.setdefault(row.name, []).append(row)
     lines = [_HEADERS, *(_cells(row) for group in groups.values() for row in group)]
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    columns = list(zip(*lines, strict=True))
+    widths = {number: max(map(len, cells)) for number, cells in enumerate(columns) if set(cells[1:]) != {"-"}}
 
     def print_line(cells: Sequence[str]) -> None:
-        print("  " + "  ".join(map(str.ljust, cells, widths, strict=True)).rstrip())
+        print("  " + "  ".join(cells[number].ljust(width) for number, width in widths.items()).rstrip())
 
     print()
     print_line(_HEADERS)
@@ -32,7 +34,7 @@ def print_rows(rows: Iterable[Row]) -> None:
             echo(f"note: {note}", indent="      ")
         previous = notes
     print()
-    echo(_LEGEND)
+    echo(f"{_RATIO_LEGEND} {_SPREAD_LEGEND}" if any(row.ratio for row in rows) else _SPREAD_LEGEND)
 
 
 def print_goals(rows: Sequence[Row]) -> None:

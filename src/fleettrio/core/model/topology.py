@@ -15,14 +15,19 @@ from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
+from fleettrio.core.model.namespace import PREFIX
 from fleettrio.ids import Gid, HostId, WallMs
 
-MSG, ROSTER, CONTROL, DLX, OPS = "fleet.msg", "fleet.roster", "fleet.control", "fleet.dlx", "fleet.ops"
+MSG = f"{PREFIX}fleet.msg"
+ROSTER = f"{PREFIX}fleet.roster"
+CONTROL = f"{PREFIX}fleet.control"
+DLX = f"{PREFIX}fleet.dlx"
+OPS = f"{PREFIX}fleet.ops"
 
 ALL_GROUP = "all"
 """The group that every push entity is in. No other group may have the name."""
 
-DEAD_LETTERS, REPORTED_DEAD_LETTERS, REPORTED_KEY = "fleet.dlq", "fleet.dlq.reported", "dlq.reported"
+DEAD_LETTERS, REPORTED_DEAD_LETTERS, REPORTED_KEY = f"{PREFIX}fleet.dlq", f"{PREFIX}fleet.dlq.reported", "dlq.reported"
 
 FLEET_FILES_KEPT = 64
 
@@ -183,13 +188,13 @@ def inbox_of(gid: Gid, mode: str, groups: Collection[str], left: Iterable[str] =
 
 
 def inbox_name(host: HostId, gid: Gid) -> str:
-    return f"agent.{gid}.inbox.v2.{host}"
+    return f"{PREFIX}agent.{gid}.inbox.v2.{host}"
 
 
 def inbox_queue(host: HostId, owner: InboxQueue) -> tuple[Queue, tuple[Binding, ...]]:
     """Return the queue and bindings of an entity's inbox, or of a lead's mailbox in the coordinator's vhost."""
     if isinstance(owner, LeadQueue):
-        name = f"lead.{owner.coord_id}.mailbox"
+        name = f"{PREFIX}lead.{owner.coord_id}.mailbox"
         return Queue(name, _OWN_ARGUMENTS), (Binding(name, OPS, lead_key(owner.coord_id)),)
     name = inbox_name(host, owner.gid)
     keys = (owner.gid, *owner.broadcast_keys)
@@ -203,7 +208,7 @@ def obsolete_bindings(host: HostId, owner: InboxQueue) -> tuple[Binding, ...]:
 
 
 def control_queue(host: HostId) -> tuple[Queue, tuple[Binding, ...]]:
-    name = f"control.{host}"
+    name = f"{PREFIX}control.{host}"
     return Queue(name, _OWN_ARGUMENTS), (Binding(name, CONTROL, host),)
 
 
@@ -214,12 +219,17 @@ def queue_at(host: HostId, exchange: str, routing_key: str) -> str:
     return control_queue(host)[0].name if exchange == CONTROL else ""
 
 
+def roster_name(host: HostId, suffix: str) -> str:
+    """Return the name of a roster queue, or of another queue that a host's login may therefore declare."""
+    return f"{PREFIX}roster.{host}.{suffix}"
+
+
 def roster_queue(host: HostId, nonce: str) -> tuple[Queue, tuple[Binding, ...]]:
     """Return a host's roster queue and its binding.
 
     Each connection needs a new `nonce`: the previous connection may still hold the old queue (AMQP error 405).
     """
-    name = f"roster.{host}.{nonce}"
+    name = roster_name(host, nonce)
     arguments: Mapping[str, str | int] = {"x-max-length": 20_000, "x-overflow": "drop-head"}
     queue = Queue(name, arguments, durable=False, exclusive=True, auto_delete=True)
     return queue, (Binding(name, ROSTER, "roster.#"),)
@@ -235,8 +245,8 @@ def fleet_file_queues(host: HostId, nonce: str) -> tuple[tuple[Queue, Queue], tu
 
     Both are named like roster queues, which a host's login has always been permitted to declare.
     """
-    stored = Queue(f"roster.{host}.fleet", _FLEET_FILE_ARGUMENTS, browsed=True)
-    signal = Queue(f"roster.{host}.fleet-{nonce}", {"x-max-length": 1}, durable=False, exclusive=True, auto_delete=True)
+    stored = Queue(roster_name(host, "fleet"), _FLEET_FILE_ARGUMENTS, browsed=True)
+    signal = Queue(f"{stored.name}-{nonce}", {"x-max-length": 1}, durable=False, exclusive=True, auto_delete=True)
     keys = (fleet_file_key(), fleet_file_key(host))
     return (stored, signal), tuple(Binding(queue.name, CONTROL, key) for queue in (stored, signal) for key in keys)
 
@@ -293,8 +303,8 @@ def coordinator_permissions_of(host: str, coord_id: str, *, is_reporter: bool = 
 def for_lavinmq(rights: Permissions) -> Permissions:
     """Adapt permissions to LavinMQ, which has no topic permissions.
 
-    For a new queue with a dead-letter exchange, it matches the read pattern against the name of the connection
-    (`ADDRESS -> ADDRESS`) instead of the queue's. No queue or exchange of a fleet has such a name.
+    For a new queue with a dead-letter exchange, a release before 2.12 matches the read pattern against the name of
+    the connection (`ADDRESS -> ADDRESS`) instead of the queue's. No queue or exchange of a fleet has such a name.
     """
     return Permissions(rights.configure, rights.write, rf"{rights.read}|^\S+ -> \S+$")
 

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from fleettrio.core.model.topology import CONTROL, Binding, Queue
+from fleettrio.core.model.topology import CONTROL, Binding, Queue, roster_name
 from fleettrio.daemon.broker.port import BrokerSession, Lanes, RawDelivery
 from fleettrio.ids import HostId
 
@@ -35,7 +35,7 @@ async def serve_requests(lanes: Lanes, host: HostId, key: str, handle: Callable[
 
     Any broker login can publish a request, so `handle` must authenticate it.
     """
-    async for batch in await listen(lanes.control, f"roster.{host}.{key.rpartition('.')[2]}", key):
+    async for batch in await listen(lanes.control, roster_name(host, key.rpartition(".")[2]), key):
         for request in batch:
             await handle(request.body)
             lanes.control.ack(request.tag)
