@@ -2,8 +2,8 @@
 
 import contextlib
 import gc
-import itertools
 import os
+import secrets
 import shutil
 import signal
 import tempfile
@@ -16,9 +16,10 @@ import pytest
 import structlog
 
 from fleettrio.testing.broker_node import BrokerNode
+from tests.support.external_broker import CA_FILE, URIS, ExternalBroker
 from tests.support.memory import MEMORY, uses_memory
 
-pytest_plugins = ["tests.support.plugins.forks"]
+pytest_plugins = ["tests.support.plugins.forks", "tests.support.plugins.external_broker"]
 
 # Times are printed with a date unless they fall on today. Use a zone where it is noon, so no run is near midnight.
 os.environ["TZ"] = f"TEST{time.gmtime().tm_hour - 12:+d}"
@@ -36,8 +37,7 @@ hypothesis.settings.load_profile("fleettrio")
 
 _ONE_SCHEDULER = "+S 1:1 +SDcpu 1:1 +SDio 2 +stbt u +swt very_high +swtdio very_high"
 """Options for Erlang. The brokers share the cores, where waking further schedulers takes a quarter of their time."""
-_VHOSTS = itertools.count(1)
-_BROKERS: list[BrokerNode] = []
+_BROKERS: list[BrokerNode | ExternalBroker] = []
 _BROKER_MODULES: set[Path] = set()
 
 # The default renderer takes a second for each traceback.
@@ -109,8 +109,14 @@ def home() -> Iterator[Path]:
 def broker(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerNode]:
     """One broker per pytest worker, with TLS on a second port. A test that stops or freezes it must restore it.
 
-    After a failure, `broker.log` is kept in pytest's temporary folder.
+    After a failure, `broker.log` is kept in pytest's temporary folder. FLEETTRIO_TEST_BROKER selects a broker that
+    already runs instead.
     """
+    if uris := os.environ.get(URIS):
+        with ExternalBroker(uris, os.environ[CA_FILE]) as external:
+            _BROKERS.append(external)
+            yield external
+        return
     with tempfile.TemporaryDirectory(prefix="broker-") as folder:
         node = BrokerNode(Path(folder), tls=True)
         (node.folder / "rabbitmq-env.conf").write_text(f'SERVER_ADDITIONAL_ERL_ARGS="{_ONE_SCHEDULER}"\n')
@@ -131,14 +137,16 @@ def _delete_virtual_hosts(request: pytest.FixtureRequest) -> Iterator[None]:
     """Delete what a module's fleets leave on the shared broker, which would have to recover it at every restart."""
     yield
     for node in _BROKERS:
-        if request.path in _BROKER_MODULES and node.is_running:
+        if isinstance(node, ExternalBroker):
+            node.delete_created()
+        elif request.path in _BROKER_MODULES and node.is_running:
             node.evaluate('[rabbit_vhost:delete(V, <<"tests">>) || V <- rabbit_vhost:list_names(), V =/= <<"/">>].')
 
 
 @pytest.fixture
 def vhost(broker: BrokerNode) -> Iterator[str]:
     """An empty virtual host, in which `guest` may do everything."""
-    name = f"test-{next(_VHOSTS)}"
+    name = f"test-{secrets.token_hex(4)}"
     broker.add_vhost(name)
     yield name
     broker.delete_vhost(name)

@@ -22,6 +22,9 @@ _COMMAND_TIMEOUT_S = 600.0
 class BrokerNode(BrokerProcess):
     """A `BrokerProcess` with administration commands."""
 
+    prefers_tls = False
+    """Whether a `Fleet` connects to the TLS port."""
+
     def uri(self, user: str = "guest", vhost: str = "/", *, password: str = "", secure: bool = False) -> str:
         """Return a loopback URI for this node, including `password` if one is given."""
         login = quote(user, safe="") + (f":{quote(password, safe='')}" if password else "")
@@ -62,6 +65,12 @@ class BrokerNode(BrokerProcess):
         """Import definitions in RabbitMQ's format, keeping existing objects."""
         text = binary(json.dumps(definitions))
         self.evaluate(f"ok = rabbit_definitions:import_raw({text}).")
+
+    def clear_policy(self, name: str, vhost: str) -> None:
+        self.evaluate(f'ok = rabbit_policy:delete({binary(vhost)}, {binary(name)}, <<"fleettrio">>).')
+
+    def queue_names(self, vhost: str) -> set[str]:
+        return set(self.rabbitmqctl("-s", "list_queues", "-p", vhost, "name").split())
 
     def message_count(self, queue: str, vhost: str = "/") -> int:
         """Count the ready and unacknowledged messages in a queue. Return 0 if it does not exist."""

@@ -117,8 +117,12 @@ class Fleet:
             self._configure(host)
 
     def _configure(self, host: Host) -> None:
-        setting = 'queue_type = "quorum"\n' if self._queue_type == "quorum" else ""  # release 0.1.0 rejects the key
-        host.configure(self.uri(), *self.logins[host.name], more=setting + self._extra_config)
+        uri = self.uri()
+        settings = 'queue_type = "quorum"\n' if self._queue_type == "quorum" else ""  # release 0.1.0 rejects the key
+        if self.broker and self.broker.prefers_tls and not self._port:
+            uri = f"amqps://localhost:{self.broker.tls_port}/{self.vhost}"
+            settings += f'ca_file = "{self.broker.ca_file}"\n'
+        host.configure(uri, *self.logins[host.name], more=settings + self._extra_config)
 
     def uri(self, port: int = 0) -> str:
         """Return the broker URI without credentials. Pass `port` to connect through a proxy."""

@@ -91,7 +91,7 @@ def test_broadcast_skips_full_inbox_and_retry_reaches_only_that_inbox(crew: Crew
     broker.import_definitions({"policies": [{**policy, "priority": 1, "definition": {"max-length": 1}}]})
     alpha.ok("send", "one@beta", "fills it")
     done = alpha.cli("broadcast", "--group", "crew", "all hands", "--json")
-    broker.rabbitmqctl("clear_policy", "-p", crew.fleet.vhost, "small")
+    broker.clear_policy("small", crew.fleet.vhost)
     parent, *members = done.json()["messages"]
     assert (done.code, parent["is_head"]) == (5, True)
     assert {member["recipient"] for member in members} == {"one@beta", "two@beta"}

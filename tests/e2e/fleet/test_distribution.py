@@ -221,6 +221,7 @@ def test_grants_are_added_and_removed_on_every_host(fleet):
 
 
 @pytest.mark.release
+@pytest.mark.needs_rabbitmq("runs rabbitmqctl")
 def test_a_removed_host_leaves_the_rosters_and_the_printed_commands_delete_its_queues(fleet):
     alpha, beta, gamma = fleet.hosts.values()
     attach_reader(fleet, "gamma", "alpha", "beta")
@@ -245,7 +246,7 @@ def test_a_removed_host_leaves_the_rosters_and_the_printed_commands_delete_its_q
         assert host.agent("reader@gamma") is None
 
     def queues():
-        return set(fleet.broker.rabbitmqctl("-s", "list_queues", "-p", fleet.vhost, "name").split())
+        return fleet.broker.queue_names(fleet.vhost)
 
     before, node = queues(), fleet.broker._node
     program = f"{node.server_folder}/rabbitmqctl --node {node.name}"

@@ -198,6 +198,7 @@ def test_send_wait_fails_when_worker_ends_turn_without_replying() -> None:
 
 
 @pytest.mark.release
+@pytest.mark.needs_rabbitmq("kills the node")
 def test_question_lost_in_broker_restart_is_reported(
     fleet: Fleet, room: TmuxRoom, broker: BrokerNode, asker: Asker, waiting_send: BackgroundCommand
 ) -> None:

@@ -89,7 +89,7 @@ def test_batch_that_starts_offline_fails_fast_unless_a_line_is_queued(fleet, alp
     closed = socket.socket()
     try:
         closed.bind(("127.0.0.1", 0))
-        alpha.paths.config_file.write_text(re.sub(r"(amqp://[^:]+):\d+", rf"\1:{closed.getsockname()[1]}", settings))
+        alpha.paths.config_file.write_text(re.sub(r"(amqps?://[^:]+):\d+", rf"\1:{closed.getsockname()[1]}", settings))
         alpha.up(broker=("connecting",))
         stored = alpha.ok("send", name, "single", "--queue", token=lead)
         done = alpha.cli("send", "--lines", "--wait", "--timeout", "1", token=lead, given=lines)

@@ -116,6 +116,7 @@ def test_command_worker_keeps_identity_across_daemon_restart(tmp_path: Path) -> 
 
 
 @pytest.mark.release
+@pytest.mark.needs_rabbitmq("kills the node")
 def test_late_reply_survives_restart_of_daemons_and_broker(
     fleet: Fleet, broker: BrokerNode, worker: Worker, lead: str
 ) -> None:

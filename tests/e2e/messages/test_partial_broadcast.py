@@ -28,6 +28,6 @@ def test_wait_counts_the_other_recipients_and_retry_completes_the_broadcast(brok
         short = done.text.split()[0]
         assert (done.code, "2 of 3 delivered" in done.text) == (5, True), done.text + done.err
         assert f"fleettrio send --retry {short}" in done.err
-        broker.evaluate(f'ok = rabbit_policy:delete(<<"{fleet.vhost}">>, <<"small">>, <<"tests">>).')
+        broker.clear_policy("small", fleet.vhost)
         gamma.up()
         assert "3 of 3 delivered" in alpha.ok("send", "--retry", short, "all hands", "--wait=delivered").text

@@ -23,6 +23,7 @@ from fleettrio.wire.invitation import Invitation, JoinRefused
         ("_publish", "close_all_user_connections {} test", "no-answer"),
     ],
 )
+@pytest.mark.needs_rabbitmq("only the managed RabbitMQ has temporary logins")
 def test_lost_session_means_used_only_if_the_login_is_gone(broker, vhost, monkeypatch, step, command, reason):
     invitation = Invitation(
         fleet_id="home", host="laptop", owner=bytes(32), secret=secrets.token_bytes(32), expires_at=0, uris=()

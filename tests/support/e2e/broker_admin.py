@@ -10,10 +10,18 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import Binding, Queue
 from fleettrio.daemon.broker.amqp import open_adapter, open_session
 from fleettrio.daemon.broker.port import BrokerSession
-from fleettrio.deploy.broker.node import binary
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.waiting import BOUND_S
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
+
+_DEFINITIONS = {
+    "set_permissions": ("permissions", ("configure", "write", "read")),
+    "set_topic_permissions": ("topic_permissions", ("exchange", "write", "read")),
+}
+"""The kind of definition that each command sets, and the fields that its last arguments fill."""
+
+NO_RESTORES = {"FLEETTRIO_TIMERS_RESTORE_S": "86400"}
+"""The environment of hosts whose bindings a test removes, and which must not put them back."""
 
 
 class VirtualHost(Protocol):
@@ -130,5 +138,5 @@ def apply_permissions(broker: BrokerNode, commands: str) -> None:
     """Do what the output of `fleettrio broker permissions` does, without a second for each `rabbitmqctl`."""
     for line in commands.splitlines():
         _, command, _, vhost, user, *rules = shlex.split(line)
-        arguments = ", ".join(map(binary, (user, vhost, *rules, "tests")))
-        broker.evaluate(f"ok = rabbit_auth_backend_internal:{command}({arguments}).")
+        kind, fields = _DEFINITIONS[command]
+        broker.import_definitions({kind: [{"user": user, "vhost": vhost, **dict(zip(fields, rules, strict=True))}]})

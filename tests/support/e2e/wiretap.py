@@ -47,6 +47,8 @@ class Published:
 class TappedBroker:
     """A context manager that replaces a `BrokerNode`. Every connection to its `port` is recorded."""
 
+    prefers_tls = False
+
     def __init__(self, broker):
         self._broker = broker
         self._proxy = Proxy(broker.port, self._record)

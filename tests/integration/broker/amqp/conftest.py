@@ -35,7 +35,8 @@ def no_asyncio_errors(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
 def settings(request: pytest.FixtureRequest, broker: BrokerNode, vhost: str) -> BrokerSettings:
     """Run each test on both the fast path and the standard path."""
     return BrokerSettings(
-        uris=(broker.uri(vhost=vhost),),
+        uris=(broker.uri(vhost=vhost, secure=broker.prefers_tls),),
+        ca_file=str(broker.ca_file),
         fast_lane=request.param != "stock",
         call_limit_s=TIMEOUT_S,
         connect_limit_s=TIMEOUT_S,

@@ -14,6 +14,7 @@ import trustme
 
 from fleettrio._util import tcp
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.core.model.topology import Queue
 from fleettrio.daemon.broker.amqp import open_session
 from fleettrio.daemon.broker.port import ConsumerLocked
 from fleettrio.daemon.fleet.close_cause import session_closed
@@ -26,7 +27,7 @@ from fleettrio.errors import (
     TlsMismatch,
     VirtualHostRefused,
 )
-from tests.integration.broker.amqp.inbox import INBOX, LIMIT_S, consume, message
+from tests.integration.broker.amqp.inbox import LIMIT_S, consume, message
 from tests.support.addresses import NAME, resolve_to
 
 EXPIRED, UNTRUSTED, WRONG_NAME, WRONG_ADDRESS = 10, 20, 62, 64
@@ -66,7 +67,9 @@ async def test_rejected_certificate_has_the_verify_code(adapter, nursery, tmp_pa
 
 
 @pytest.mark.parametrize("fast_lane", [True, False])
-@pytest.mark.parametrize("scheme", ["amqp", "amqps"])
+@pytest.mark.parametrize(
+    "scheme", [pytest.param("amqp", marks=pytest.mark.needs_rabbitmq("LavinMQ sends no TLS alert")), "amqps"]
+)
 async def test_scheme_that_does_not_match_the_port(adapter, broker, scheme, fast_lane):
     port = broker.tls_port if scheme == "amqp" else broker.port
     error = await failure_of(f"{scheme}://localhost:{port}", fast_lane=fast_lane)
@@ -134,7 +137,7 @@ async def test_missing_permission_on_own_resources(session, broker, vhost, fast_
     settings = BrokerSettings(uris=(broker.uri(vhost, vhost, password="secret"),), fast_lane=fast_lane)
     async with open_session(settings, 1) as own:
         with pytest.raises(PermissionRefused) as declaring:
-            await own.declare((), (INBOX,), ())
+            await own.declare((), (Queue("new", {}),), ())
         with pytest.raises(PermissionRefused) as consuming:
             await consume(own)
         own.publish([message()])

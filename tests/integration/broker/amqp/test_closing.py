@@ -27,13 +27,13 @@ def test_tls_connections_dropped_while_closing_close_without_an_error(broker, vh
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 
-async def test_error_while_closing_hides_no_cause_and_loses_no_result(adapter, broker, settings, monkeypatch):
+async def test_error_while_closing_hides_no_cause_and_loses_no_result(adapter, broker, vhost, settings, monkeypatch):
     def fail(_streams):
         raise AttributeError
 
     monkeypatch.setattr(Streams, "abort", fail)
     with Proxy(broker.port) as proxy:
-        uri = settings.uris[0].replace(f":{broker.port}/", f":{proxy.port}/")
+        uri = broker.uri(vhost=vhost).replace(f":{broker.port}/", f":{proxy.port}/")
 
         async def lose_a_publish():
             async with amqp.open_session(BrokerSettings(uris=(uri,), fast_lane=settings.fast_lane), 1) as session:

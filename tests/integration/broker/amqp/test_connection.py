@@ -35,6 +35,7 @@ def frozen(broker: BrokerNode) -> Iterator[None]:
         broker.thaw()
 
 
+@pytest.mark.needs_rabbitmq("raises a memory alarm")
 async def test_alarm_blocks_only_the_publishing_connection(session: BrokerSession, broker: BrokerNode) -> None:
     broker.raise_memory_alarm()
     try:
@@ -71,6 +72,7 @@ async def _wait_for_block_or_result(session: BrokerSession) -> bool:
         await trio.sleep(0.01)
 
 
+@pytest.mark.needs_rabbitmq("freezes the node")
 async def test_publish_to_a_frozen_broker_stays_pending_until_its_late_confirm(
     session: BrokerSession, broker: BrokerNode
 ) -> None:
@@ -88,6 +90,7 @@ async def test_publish_to_a_frozen_broker_stays_pending_until_its_late_confirm(
     assert session.last_received > last_received
 
 
+@pytest.mark.needs_rabbitmq("freezes the node")
 async def test_a_call_to_a_frozen_broker_ends_the_session_at_its_deadline(
     adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:
@@ -101,6 +104,7 @@ async def test_a_call_to_a_frozen_broker_ends_the_session_at_its_deadline(
             assert lost.value is timed_out.value
 
 
+@pytest.mark.needs_rabbitmq("freezes the node")
 async def test_a_broker_silent_for_three_heartbeats_ends_the_session(
     adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:
@@ -126,6 +130,7 @@ async def test_closed_session_raises_session_lost(adapter: None, settings: Broke
         await session.run_until_lost()
 
 
+@pytest.mark.needs_rabbitmq("freezes the node")
 async def test_closing_a_session_with_a_frozen_broker_does_not_hang(
     adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:
@@ -150,6 +155,7 @@ async def test_cancelled_call_does_not_break_the_session(session: BrokerSession)
 
 
 @pytest.mark.release
+@pytest.mark.needs_rabbitmq("kills the node")
 async def test_a_killed_broker_ends_the_session_and_reports_each_pending_publish_once(
     adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:

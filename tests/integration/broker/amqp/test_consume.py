@@ -76,6 +76,7 @@ async def test_an_exclusive_queue_of_another_connection_is_locked(
         assert (locked.value.queue, locked.value.in_use) == (roster.name, True)
 
 
+@pytest.mark.needs_rabbitmq("only RabbitMQ's text names the argument that differs")
 async def test_queue_mismatch_does_not_affect_consumers(session: BrokerSession) -> None:
     received = await consume(session)
     with pytest.raises(QueueMismatch, match="x-max-length"):

@@ -47,6 +47,7 @@ async def test_error_names_the_missing_shared_resource(adapter: None, restricted
         assert lost.value.hint
 
 
+@pytest.mark.needs_rabbitmq("LavinMQ checks no permission when an existing queue is declared")
 async def test_the_inbox_of_another_host_is_refused(session: BrokerSession, restricted: BrokerSettings) -> None:
     theirs, _ = inbox_queue(HostId("there"), InboxQueue(Gid("theirs")))
     await session.declare((), (theirs,), ())

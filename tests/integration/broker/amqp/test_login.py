@@ -192,6 +192,7 @@ async def _silent_listener() -> trio.SocketListener:
     return listeners[0]
 
 
+@pytest.mark.needs_rabbitmq("stops a virtual host inside the node")
 async def test_virtual_host_that_is_down_on_a_node_is_not_a_refused_login(adapter, broker, vhost):
     broker.evaluate(f'rabbit_vhost_sup_sup:stop_and_delete_vhost(<<"{vhost}">>).')
     try:

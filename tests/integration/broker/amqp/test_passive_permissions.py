@@ -15,6 +15,8 @@ from fleettrio.errors import TOPOLOGY_FIX, TopologyMissing
 from tests.integration.broker.amqp.inbox import INBOX, LIMIT_S, message, send
 from tests.support.strict_broker import RULES, strict_proxy
 
+pytestmark = pytest.mark.needs_rabbitmq("imitates RabbitMQ 4.2.6 with the refusals of an earlier RabbitMQ")
+
 SHARED, SHARED_BINDINGS = topology.shared_queues()
 CONTROL, CONTROL_BINDINGS = topology.control_queue("here")
 GATEWAY = ((*SHARED, CONTROL), (*SHARED_BINDINGS, *CONTROL_BINDINGS))

@@ -9,6 +9,7 @@ from fleettrio.ids import HostId
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.raw_client import RawClient, field, nested_arrays, properties, table
 from tests.integration.broker.amqp.inbox import GID, LIMIT_S, consume, message, next_delivery
+from tests.support.external_broker import is_rabbitmq_4
 
 ENVELOPE = (field("fleet", b"header"), field("sig", b"signature"))
 
@@ -56,7 +57,7 @@ async def test_ambiguous_headers_are_delivered_with_a_problem(
         assert raw.publish(MSG, GID, properties(table(*ENVELOPE)), b"good") == "ack"
     got = await next_delivery(received)
     assert got.body == b"poison"
-    if b"another" in poison and not broker.version().startswith("3."):  # RabbitMQ 4 keeps only the first of each key
+    if b"another" in poison and is_rabbitmq_4(broker):  # RabbitMQ 4 keeps only the first of each key
         assert (got.headers.fleet, got.headers.sig, got.headers.problem) == (b"header", b"signature", "")
     else:
         assert got.headers.problem

@@ -98,7 +98,7 @@ async def test_oversized_routing_key_is_nacked_locally(session: BrokerSession) -
 async def test_a_missing_exchange_ends_the_session_and_leaves_the_outcome_unknown(session: BrokerSession) -> None:
     sent = message(exchange="nowhere")
     assert (await send(session, sent))[sent.id].status is PublishStatus.UNKNOWN
-    with trio.fail_after(LIMIT_S), pytest.raises(SessionLost, match="no exchange 'nowhere'"):
+    with trio.fail_after(LIMIT_S), pytest.raises(SessionLost, match=r"[Nn]o exchange 'nowhere'"):
         await session.run_until_lost()
 
 

@@ -25,6 +25,8 @@ from fleettrio.daemon.fleet.inboxes import Inboxes, _ensure_consumed
 from fleettrio.testing.proxy import Proxy
 from tests.integration.broker.amqp.inbox import INBOX, PREFETCH, consume, message, next_delivery, send, wait_for_count
 
+pytestmark = pytest.mark.needs_rabbitmq("uses quorum queues")
+
 
 @pytest.fixture
 def settings(settings):

@@ -7,6 +7,8 @@ from fleettrio._accel import pack_bundle
 from fleettrio.daemon.broker.port import PublishStatus
 from tests.integration.broker.amqp.inbox import consume, message, next_delivery, next_results, send
 
+pytestmark = pytest.mark.needs_rabbitmq("changes the node's max_message_size")
+
 LIMIT = 50_000
 
 

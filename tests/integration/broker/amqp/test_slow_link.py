@@ -6,6 +6,7 @@ import pamqp.frame
 import pytest
 import trio
 
+from fleettrio.config.uris import parse_uri
 from fleettrio.daemon.broker.amqp import open_lanes, open_session
 from fleettrio.errors import SessionLost
 from fleettrio.testing.proxy import Proxy
@@ -16,14 +17,19 @@ BODY = bytes(120_000)  # one frame
 
 
 @pytest.fixture
-def proxy(broker):
-    with Proxy(broker.port) as proxy:
+def port(settings):
+    return parse_uri(settings.uris[0]).port
+
+
+@pytest.fixture
+def proxy(port):
+    with Proxy(port) as proxy:
         yield proxy
 
 
 @pytest.fixture
-def proxied(settings, broker, proxy):
-    uri = settings.uris[0].replace(f":{broker.port}/", f":{proxy.port}/")
+def proxied(settings, port, proxy):
+    uri = settings.uris[0].replace(f":{port}/", f":{proxy.port}/")
     return msgspec.structs.replace(settings, uris=(uri,), call_limit_s=2.0, heartbeat_s=2)
 
 
@@ -37,7 +43,7 @@ async def test_one_frame_may_outlast_the_heartbeat_and_call_timeouts(session, pr
         assert (await next_delivery(deliveries)).body == BODY
 
 
-async def test_no_written_frame_exceeds_16_kib(session, broker, settings):
+async def test_no_written_frame_exceeds_16_kib(session, broker, vhost, settings):
     uploads = []
 
     def tap(to_broker):
@@ -46,7 +52,7 @@ async def test_no_written_frame_exceeds_16_kib(session, broker, settings):
         return stream.extend
 
     with Proxy(broker.port, tap) as proxy:
-        uri = settings.uris[0].replace(f":{broker.port}/", f":{proxy.port}/")
+        uri = broker.uri(vhost=vhost).replace(f":{broker.port}/", f":{proxy.port}/")
         async with open_session(msgspec.structs.replace(settings, uris=(uri,)), 1) as tapped:
             await send(tapped, message(BODY))
     data, sizes = bytes(max(uploads, key=len)), []

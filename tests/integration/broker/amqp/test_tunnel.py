@@ -44,7 +44,7 @@ async def test_a_login_succeeds_with_a_round_trip_of_over_a_second(adapter, brok
     with Proxy(broker.tls_port) as proxy:
         proxy.delay(0.55)
         async with tunnel(path, lambda: proxy.port), open_session(settings, 1) as session:
-            assert session.cluster_name
+            assert session.software.product
 
 
 async def test_traffic_shows_how_much_the_link_has_read(adapter, broker, settings, path):

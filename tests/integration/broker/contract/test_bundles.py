@@ -117,11 +117,14 @@ def test_classic_queue(runner, scenario):
 
 
 @each_scenario
+@pytest.mark.needs_rabbitmq("uses quorum queues")
 def test_quorum_queue(broker, vhost, scenario):
     RabbitRunner(broker, vhost, "fast", "quorum").run(scenario)
 
 
-@pytest.mark.parametrize("queue_type", ["classic", "quorum"])
+@pytest.mark.parametrize(
+    "queue_type", ["classic", pytest.param("quorum", marks=pytest.mark.needs_rabbitmq("uses quorum queues"))]
+)
 def test_pause_with_bundles_under_way(broker, vhost, queue_type):
     """The model delivers at once, so only RabbitMQ has any under way."""
     RabbitRunner(broker, vhost, "fast", queue_type).run(bundles_that_are_under_way_do_not_pass_a_pause)

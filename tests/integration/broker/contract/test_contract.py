@@ -32,6 +32,7 @@ from tests.integration.broker.contract.scenarios import (
     routes,
 )
 from tests.support.amqp_paths import IO_PATHS
+from tests.support.external_broker import is_rabbitmq_4
 
 TRANSCRIPTS = Path(__file__).parent / "transcripts"
 MODULES: tuple[ModuleType, ...] = (confirms, dead_letters, deliveries, interruptions, locks, routes)
@@ -66,11 +67,39 @@ CLASSIC_ONLY = {
 }
 QUORUM = [each for each in scenarios((dead_letters, deliveries, routes)) if each[1] not in CLASSIC_ONLY]
 LOGINS = list(scenarios(RABBITMQ_ONLY))
+NEEDS_RABBITMQ = {
+    "alarm_blocks_only_the_publisher_at_its_next_message": "raises a memory alarm",
+    "alarm_lets_a_fully_read_message_through": "raises a memory alarm",
+    "consumers_are_not_notified_of_an_alarm": "raises a memory alarm",
+    "consumer_timeout_closes_the_channel_and_requeues": "changes the node's consumer timeout",
+    "consumer_timeout_ignores_idle_consumers": "changes the node's consumer timeout",
+    "consumer_timeout_requeues_browsed_messages": "changes the node's consumer timeout",
+    "byte_limit_nacks_only_messages_that_do_not_fit": "LavinMQ's byte limit counts more than the bodies",
+    "drop_head_drops_until_within_the_byte_limit": "LavinMQ's byte limit counts more than the bodies",
+    "expired_message_behind_the_head_stays_and_is_counted": "LavinMQ expires no message while its consumer is full",
+    "saturated_consumer_rejoins_the_rotation_last": "LavinMQ's consumers take no fixed turns",
+    "browsing_ignores_exclusive_consumers_and_prefetch": "LavinMQ refuses to browse a queue in exclusive use",
+    "exclusive_queue_is_locked_for_other_connections": "LavinMQ also refuses to unbind what is not bound",
+    "redeclaring_with_different_arguments_fails": "only RabbitMQ's text names the argument that differs",
+    "consumers_survive_a_declaration_mismatch": "only RabbitMQ's text names the argument that differs",
+    "x_death_wire_format": "LavinMQ orders the fields differently",
+    "incremented_x_death_wire_format": "LavinMQ orders the fields differently",
+    "host_cannot_impersonate_others_or_bypass_the_exchanges": "LavinMQ has no topic permissions",
+}
+"""The scenarios that do not run on an external broker, and why."""
+
+
+def cases(chosen: list[tuple[str, str, Scenario]]) -> list[object]:
+    found = []
+    for module, title, scenario in chosen:
+        marks = [pytest.mark.needs_rabbitmq(NEEDS_RABBITMQ[title])] if title in NEEDS_RABBITMQ else []
+        found.append(pytest.param(module, title, scenario, id=title, marks=marks))
+    return found
 
 
 def folders(runner: Runner) -> list[Path]:
     """Return the folders with the runner's transcripts. A later one overrides those before it."""
-    if not isinstance(runner, RabbitRunner) or runner.broker.version().startswith("3."):
+    if not isinstance(runner, RabbitRunner) or not is_rabbitmq_4(runner.broker):
         return [TRANSCRIPTS]
     variants = ("rabbitmq-4", "rabbitmq-4-quorum") if runner.queue_type == "quorum" else ("rabbitmq-4",)
     return [TRANSCRIPTS, *(TRANSCRIPTS / variant for variant in variants)]
@@ -99,7 +128,7 @@ def record(module: str, title: str, transcript: list[Line], layers: list[Path]) 
         file.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
-@pytest.mark.parametrize(("module", "title", "scenario"), OF_ADAPTER, ids=[title for _, title, _ in OF_ADAPTER])
+@pytest.mark.parametrize(("module", "title", "scenario"), cases(OF_ADAPTER))
 def test_transcript_matches_recording(runner: Runner, module: str, title: str, scenario: Scenario) -> None:
     compare(runner, module, title, scenario)
 
@@ -109,7 +138,7 @@ def test_transcript_matches_recording(runner: Runner, module: str, title: str, s
     [pytest.param("fast", marks=pytest.mark.release), pytest.param("stock", marks=pytest.mark.release), "model"],
     indirect=True,
 )
-@pytest.mark.parametrize(("module", "title", "scenario"), OF_BROKER, ids=[title for _, title, _ in OF_BROKER])
+@pytest.mark.parametrize(("module", "title", "scenario"), cases(OF_BROKER))
 def test_transcript_of_a_brokers_rule_matches_recording(
     runner: Runner, module: str, title: str, scenario: Scenario
 ) -> None:
@@ -117,7 +146,7 @@ def test_transcript_of_a_brokers_rule_matches_recording(
 
 
 @pytest.mark.parametrize("io_path", IO_PATHS)
-@pytest.mark.parametrize(("module", "title", "scenario"), LOGINS, ids=[title for _, title, _ in LOGINS])
+@pytest.mark.parametrize(("module", "title", "scenario"), cases(LOGINS))
 def test_login_transcript_matches_recording(
     broker: BrokerNode, vhost: str, io_path: str, module: str, title: str, scenario: Scenario
 ) -> None:
@@ -128,6 +157,7 @@ def test_login_transcript_matches_recording(
 
 @pytest.mark.release_variants
 @pytest.mark.parametrize(("module", "title", "scenario"), QUORUM, ids=[title for _, title, _ in QUORUM])
+@pytest.mark.needs_rabbitmq("uses quorum queues")
 def test_quorum_queues_give_the_same_transcript(broker, vhost, module, title, scenario):
     compare(RabbitRunner(broker, vhost, "fast", "quorum"), module, title, scenario)
 
@@ -143,6 +173,7 @@ def compare(runner: Runner, module: str, title: str, scenario: Scenario) -> None
 def test_scenarios_and_transcripts_correspond() -> None:
     assert len(ALL) >= 40
     defined = {(module, title) for module, title, _ in (*ALL, *LOGINS)}
+    assert set(NEEDS_RABBITMQ) <= {title for _, title in defined}
     for pattern in ("*.json", "**/*.json"):
         files = TRANSCRIPTS.glob(pattern)
         assert {(file.stem, title) for file in files for title in recorded(file.stem, file.parent)} == defined

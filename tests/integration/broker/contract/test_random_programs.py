@@ -190,5 +190,6 @@ def program(seed: int) -> Scenario:
 @pytest.mark.release_variants
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("io_path", IO_PATHS)
+@pytest.mark.needs_rabbitmq("compares the model with RabbitMQ's own rules")
 def test_random_program_matches_on_rabbitmq_and_model(broker: BrokerNode, vhost: str, io_path: str, seed: int) -> None:
     assert RabbitRunner(broker, vhost, io_path).run(program(seed)) == ModelRunner().run(program(seed))
