@@ -18,6 +18,7 @@ To inject faults:
 - Refusals: set `queue.force_full`, `broker.nacks` or `broker.locked`, or lower `broker.max_message_size`.
 
 With `is_lavinmq`, the model differs where LavinMQ 2.8.2 is known to. No contract test covers those differences.
+From 2.9, it routes past a full queue, and from 2.11 a requeue drops nothing. The model keeps the harder behaviour.
 """
 
 import bisect

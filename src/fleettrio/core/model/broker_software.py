@@ -28,5 +28,10 @@ class BrokerSoftware(msgspec.Struct, frozen=True):
         """Whether a power cut can lose messages that the broker has confirmed."""
         return self.is_lavinmq and predates(self.version, LAVINMQ_SYNCS_FROM)
 
+    @property
+    def stops_at_full_queue(self) -> bool:
+        """Whether one full queue keeps a message from the other queues that it is routed to."""
+        return self.is_lavinmq and predates(self.version, "2.9")
+
 
 LAVINMQ = BrokerSoftware("LavinMQ")
