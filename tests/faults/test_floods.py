@@ -39,7 +39,7 @@ def send_burst(host):
         return [sent.messages[0].state for sent in client.call("send_many", burst).results]
 
 
-def test_backlog_survives_a_stall_and_fails_when_the_session_ends(fleet):
+def test_backlog_survives_a_stall_and_fails_when_the_daemon_stops(fleet):
     alpha = fleet["alpha"]
 
     def states():

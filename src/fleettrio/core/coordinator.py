@@ -39,6 +39,7 @@ from fleettrio.core.model.events import (
     FromCoordinator,
     InboxBound,
     InboxFailed,
+    Leaving,
     LinkActive,
     LinkBlocked,
     LinkUnblocked,
@@ -255,6 +256,7 @@ class Coordination:
             PublishNotWritten: self.confirms.on_not_written,
             PublishSettled: self.confirms.on_settled,
             SessionOpened: self._opened,
+            Leaving: self._leaving,
             SessionClosed: self._closed,
             LinkBlocked: self.link.blocked,
             LinkUnblocked: self._unblocked,
@@ -412,7 +414,11 @@ class Coordination:
     def _opened(self, _: SessionOpened, now: Now) -> list[Action]:
         self.link.opened(now)
         self.mailbox.session_opened()
-        return self.receipts.session_opened(now)
+        return [*self.receipts.session_opened(now), *self.confirms.interrupted.session_opened(now)]
+
+    def _leaving(self, _: Leaving, now: Now) -> list[Action]:
+        self.confirms.interrupted.leaving()
+        return []
 
     def _closed(self, event: SessionClosed, now: Now) -> list[Action]:
         self.mailbox.session_closed()

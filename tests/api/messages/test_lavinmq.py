@@ -1,15 +1,18 @@
 """Whole hosts on the model of LavinMQ, in the cases where that broker differs from RabbitMQ."""
 
 import pytest
+from structlog.testing import capture_logs
 
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import PauseInbox
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.core.model.topology import MSG, REPORTED_DEAD_LETTERS, inbox_name
+from fleettrio.daemon.broker import publisher
 from fleettrio.daemon.broker.declare import DISK_FIX
 from fleettrio.daemon.fleet import inboxes
 from tests.support.broker_model.broker import ModelBroker
 from tests.support.broker_model.message import Message
-from tests.support.broker_model.session import MemoryBroker
+from tests.support.broker_model.session import MemoryBroker, MemoryLink
 from tests.support.core.builders import TRACE, agent, gid_of
 from tests.support.runtime_host import running, two_hosts, until, until_stored
 
@@ -43,9 +46,11 @@ async def test_inbox_opens_when_a_lock_ends_long_after_its_connection(tmp_path, 
     async with two_hosts(tmp_path, memory) as (alpha, beta):
         await until(lambda: beta.gateway.inbox_state[WORKER] == "owned-elsewhere", "the overdue lock")
         msg_id, _ = await alpha.send("worker@beta")
-        memory.model.locked.clear()
-        await wait_sent(alpha, msg_id, "injected")
+        with capture_logs() as lines:
+            memory.model.locked.clear()
+            await wait_sent(alpha, msg_id, "injected")
         assert beta.gateway.inbox_state[WORKER] == "open"
+        assert [line["queue"] for line in lines if line["event"] == "inbox open again"] == [INBOX]
 
 
 async def test_locked_inbox_is_not_retried_once_it_is_paused(tmp_path, memory, monkeypatch):
@@ -71,9 +76,10 @@ async def test_message_that_a_requeue_pushes_out_of_a_full_inbox_fails_as_overfl
         await wait_sent(alpha, second, "confirmed")
 
 
-@pytest.mark.parametrize("is_lavinmq", [True, False])
-async def test_broadcast_reaches_the_members_behind_a_full_inbox_once(tmp_path, memory, is_lavinmq):
-    memory.model.is_lavinmq = is_lavinmq
+@pytest.mark.parametrize(("product", "version"), [("LavinMQ", "2.8.2"), ("LavinMQ", "2.9.0"), ("RabbitMQ", "3.10.8")])
+async def test_broadcast_reaches_the_members_behind_a_full_inbox_once(tmp_path, memory, monkeypatch, product, version):
+    monkeypatch.setattr(MemoryLink, "software", BrokerSoftware(product, version))
+    memory.model.is_lavinmq = needs_copies = version == "2.8.2"
     members = one, full, two = [agent(name, "beta") for name in ("one", "full", "two")]
     async with running("alpha", tmp_path, memory) as alpha, running("beta", tmp_path, memory, members) as beta:
         await until(lambda: all(each.gid in alpha.gateway.roster.remote_entities for each in members), "the roster")
@@ -88,7 +94,7 @@ async def test_broadcast_reaches_the_members_behind_a_full_inbox_once(tmp_path, 
             await wait_sent(alpha, msg_id, "injected", each.gid)
         assert (await wait_sent(alpha, msg_id, "outcome-unknown", full.gid)).reason == "partly"
         assert [len(beta.panes[each.gid].texts) for each in members] == [1, 0, 1]
-        assert sum(each.exchange == MSG for each in memory.published) == (4 if is_lavinmq else 1)
+        assert sum(each.exchange == MSG for each in memory.published) == (4 if needs_copies else 1)
         assert memory.dead == []
 
 
@@ -107,6 +113,16 @@ async def test_burst_arrives_once_and_in_order_after_a_stall_has_lost_a_frame(tm
         rows = await beta.store.lookup_inbox([(msg_id, WORKER) for msg_id in ids])
         assert sorted(rows, key=lambda row: row.seq) == rows
         assert (next(stalls, None), len(memory.sessions)) == (None, 4)
+
+
+async def test_lone_message_whose_frame_was_lost_needs_no_further_send(tmp_path, memory, monkeypatch):
+    monkeypatch.setattr(publisher, "NUDGE_AFTER_S", 1)
+    async with two_hosts(tmp_path, memory) as (alpha, _):
+        stalls = iter([True])
+        memory.model.stalls = lambda message: message.exchange == MSG and next(stalls, False)
+        msg_id, _ = await alpha.send("worker@beta")
+        await wait_sent(alpha, msg_id, "injected")
+        assert (next(stalls, None), len(memory.sessions), memory.dead) == (None, 4, [])
 
 
 async def test_low_disk_space_is_named_and_fails_no_queued_message(tmp_path, memory):

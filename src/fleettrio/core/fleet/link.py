@@ -7,7 +7,8 @@ Invariants:
    restart whenever the lane makes progress. If the broker has sent nothing at all in that time, the link becomes
    *suspect*, and remote sends fail immediately until data arrives. Only the end of the session closes the link.
 3. A sender waits at most 45 s, however slow the link is. No timeout withdraws a publish.
-4. Nothing is buffered while the link is down: a publish that was not written to the socket is never sent.
+4. No publish is accepted while the link is down, and none outlives its session. `core.receipts.interrupted` sends
+   messages again.
 """
 
 import enum
@@ -22,7 +23,7 @@ from fleettrio.core.model.kinds import FANOUT_KINDS, is_persistent, lane_of
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.timers import Timers
-from fleettrio.ids import HostId, Now, Seconds
+from fleettrio.ids import Gid, HostId, Now, Seconds
 from fleettrio.wire.envelope import Envelope
 
 CONFIRM_LIMIT_S = 4.0
@@ -49,7 +50,12 @@ class ForSent(msgspec.Struct, frozen=True, gc=False):
 
     keys: tuple[Key, ...]
     body: bytes = b""
-    """For the sender's history, in case the message fails before the publisher records it."""
+    """For a resend, and for the sender's history in case the message fails before the publisher records it."""
+    excluded: tuple[HostId, ...] = ()
+    recipients: tuple[Gid, ...] = ()
+    """These two are those of a broadcast's `Publish`."""
+    was_written: bool = False
+    """An earlier session has written the message without getting a confirm."""
 
 
 class ForReceipt(msgspec.Struct, frozen=True, gc=False):
@@ -182,15 +188,17 @@ class BrokerLink:
             self.state = LinkState.DOWN
             self.explain(detail)
 
-    def closed(self, reason: str, cause: CloseCause, fix: str = "") -> list[tuple[Purpose, bool]]:
-        """End the session and return `(purpose, was_written)` for each publish that has no result.
+    def closed(self, reason: str, cause: CloseCause, fix: str = "") -> list[tuple[int, Purpose, bool]]:
+        """End the session and return `(id, purpose, was_written)` for each publish that has no result.
 
         An unwritten publish is never sent. A written one may have arrived, and its result may still be in flight.
         """
         self.state, self.detail, self.opened_at = LinkState.DOWN, reason, None
         self.close_cause, self.close_fix = cause, fix
         ended = [
-            (entry.purpose, entry.written_at is not None) for entry in self._pending.values() if not entry.session_ended
+            (publish_id, entry.purpose, entry.written_at is not None)
+            for publish_id, entry in self._pending.items()
+            if not entry.session_ended
         ]
         self._pending = {
             publish_id: entry for publish_id, entry in self._pending.items() if entry.written_at is not None
@@ -229,6 +237,9 @@ class BrokerLink:
         *,
         sent: tuple[SentRow, ...] = (),
         key_record: RecordKey | None = None,
+        excluded: tuple[HostId, ...] = (),
+        recipients: tuple[Gid, ...] = (),
+        is_resend: bool = False,
     ) -> Publish | AtCoordinator:
         """Register a publish of `envelope` and return the action that performs it."""
         kind = envelope.kind
@@ -241,6 +252,9 @@ class BrokerLink:
             body=body,
             sent=sent,
             key_record=key_record,
+            excluded=excluded,
+            recipients=recipients,
+            is_resend=is_resend,
         )
         return self.route(publish)
 
@@ -254,6 +268,20 @@ class BrokerLink:
         """Return the action that publishes a message and applies the result to its outbox rows."""
         purpose = ForSent(tuple([row.key for row in rows]), body)
         return self.publish(purpose, envelope, body, sent=rows, key_record=key_record)
+
+    def publish_for(
+        self, purpose: ForSent, rows: tuple[SentRow, ...], envelope: Envelope, *, is_resend: bool = False
+    ) -> Publish | AtCoordinator:
+        """Like `publish_sent`, for a message that `purpose` describes."""
+        return self.publish(
+            purpose,
+            envelope,
+            purpose.body,
+            sent=rows,
+            excluded=purpose.excluded,
+            recipients=purpose.recipients,
+            is_resend=is_resend,
+        )
 
     def register(self, purpose: Purpose, lane: Lane = Lane.DATA) -> int:
         """Allocate the id that correlates an upcoming publish with its result."""
@@ -276,6 +304,11 @@ class BrokerLink:
         """Return the purpose of a pending publish."""
         entry = self._pending.get(publish_id)
         return entry.purpose if entry else None
+
+    def is_with_lane(self, publish_id: int) -> bool:
+        """Return whether a pending publish has been stored and handed to its lane."""
+        entry = self._pending.get(publish_id)
+        return entry is not None and entry.written_at is not None
 
     def unconfirmed_keys(self) -> set[Key]:
         """Return the messages that are still on their way to the broker in this session."""

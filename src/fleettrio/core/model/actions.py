@@ -267,6 +267,8 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The hosts that must not be able to read this broadcast, because it has failed for their members."""
     recipients: tuple[Gid, ...] = ()
     """A broadcast's known members on this broker, who get separate copies if the broker may have skipped them."""
+    is_resend: bool = False
+    """An earlier session had accepted the message, so the publisher's queue takes it even if it is full."""
 
 
 class Republish(msgspec.Struct, frozen=True):

@@ -93,6 +93,10 @@ class Backlog:
         """Return whether this host is still sending a message."""
         return key in self._stored
 
+    def looks_after(self, key: Key) -> bool:
+        """Return whether a message is stored here, or would be if its attempt did not succeed."""
+        return key in self._stored or key in self._watched
+
     def meets_full_inbox(self, row: SentRow) -> bool:
         """Return whether a message is a reply that needs a copy to pass its recipient's full inbox."""
         recipient = self._roster.remote_entities.get(row.gid)

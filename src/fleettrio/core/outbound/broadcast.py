@@ -20,6 +20,7 @@ Invariants:
 
 import msgspec
 
+from fleettrio.core.fleet.link import ForSent
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import HOST_OUTDATED, Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
@@ -212,8 +213,8 @@ class Broadcasts:
             return [action for row in rows for action in self._fail(row, unavailable[0], now, unavailable[1])]
         records = [self._record(row, now) for row in rows]
         near = tuple(row.gid for row in rows if not (row.is_head or self._roster.is_behind_relay(row.to_host)))
-        publish = broker.publish_sent(rows, envelope, body)
-        return [*records, msgspec.structs.replace(publish, excluded=excluded, recipients=near)]
+        purpose = ForSent(tuple(row.key for row in rows), body, excluded, near)
+        return [*records, broker.publish_for(purpose, rows, envelope)]
 
     def _fail(self, row: SentRow, reason: str, now: Now, detail: str = "") -> list[Action]:
         failed = msgspec.structs.replace(row, **failed_attempt_changes(row, reason, detail), at=now.wall)

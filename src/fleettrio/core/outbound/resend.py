@@ -152,7 +152,8 @@ class Resender:
 
 
 def _needs_retry(row: SentRow) -> bool:
-    is_stuck = row.reason == OTHER_COPY and row.state is SentState.UNKNOWN
+    has_failed_here = row.state is SentState.OUTCOME_UNKNOWN and not row.owes  # with `owes`, the backlog retries
+    is_stuck = row.reason == OTHER_COPY and (row.state is SentState.UNKNOWN or has_failed_here)
     return is_stuck and row.kind == Kind.SEND and not (row.pool or row.recalling)  # a pool resends its own
 
 

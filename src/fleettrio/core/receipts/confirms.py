@@ -13,6 +13,7 @@ from fleettrio.core.model.events import PublishNotWritten, PublishSettled, Publi
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import Key
 from fleettrio.core.receipts.abandoned import AbandonNotifier
+from fleettrio.core.receipts.interrupted import InterruptedSends
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import NO_CONFIRM, SLOW_LINK, Outbox
 from fleettrio.ids import Now
@@ -20,6 +21,7 @@ from fleettrio.ids import Now
 UNKNOWN = "outcome-unknown"
 _FINAL_RESULTS = ("confirmed", "unroutable")
 """Results after which the broker has finished with the publish."""
+_QUEUE_UNAVAILABLE = "queue-unavailable"
 STORE = "store"
 """Reason code: the message was not published because its row could not be recorded."""
 
@@ -33,10 +35,12 @@ class ConfirmHandler:
         outbox: Outbox,
         ledger: Ledger,
         abandon_notifier: AbandonNotifier,
+        interrupted: InterruptedSends,
         *,
         before_result: Callable[[Iterable[Key], str, Now], list[Action]],
         callbacks: CoreCallbacks,
     ) -> None:
+        self.interrupted = interrupted
         self._link = link
         self._abandon_notifier = abandon_notifier
         self._before_result = before_result
@@ -52,10 +56,14 @@ class ConfirmHandler:
         return []
 
     def on_not_written(self, event: PublishNotWritten, now: Now) -> list[Action]:
-        """Fail a publish that was never written to the broker connection."""
+        """Fail a publish that was never written to the broker connection, unless the next session can send it."""
+        is_stored = self._link.is_with_lane(event.id)
+        purpose = self._link.complete(event.id)
         if event.reason == "broker-unreachable":
             self._link.ending(event.detail)
-        return self.not_written(self._link.complete(event.id), event.reason, event.detail, now)
+            if is_stored and isinstance(purpose, ForSent) and self.interrupted.keep_waiting(event.id, purpose):
+                return self.apply_result(purpose, UNKNOWN, event.detail, now)
+        return self.not_written(purpose, event.reason, event.detail, now)
 
     def not_written(self, purpose: Purpose | None, reason: str, detail: str, now: Now) -> list[Action]:
         """Fail a publish that never left this host."""
@@ -72,6 +80,8 @@ class ConfirmHandler:
         purpose = self._link.complete(event.id)
         if event.result != UNKNOWN:
             self._link.record_activity(now.mono)
+        elif isinstance(purpose, ForSent) and event.detail != _QUEUE_UNAVAILABLE:  # that one leaves the session open
+            self.interrupted.keep_unconfirmed(event.id, purpose)
         return self.apply_result(purpose, event.result, event.detail, now)
 
     def on_timeout(self, now: Now) -> list[Action]:
@@ -88,11 +98,13 @@ class ConfirmHandler:
     def session_closed(self, event: SessionClosed, now: Now) -> list[Action]:
         """Resolve all open publishes. Written ones may have arrived, so their outcome is unknown; the rest fail."""
         actions: list[Action] = []
-        for purpose, was_written in self._link.closed(event.reason, event.cause, event.fix):
+        for publish_id, purpose, was_written in self._link.closed(event.reason, event.cause, event.fix):
             if isinstance(purpose, ForSent) and not was_written:
                 actions += self.not_written(purpose, "broker-unreachable", "the session ended", now)
-            else:
-                actions += self.apply_result(purpose, UNKNOWN, f"the link was lost: {event.reason}", now)
+                continue
+            if isinstance(purpose, ForSent):
+                self.interrupted.keep_unconfirmed(publish_id, purpose)
+            actions += self.apply_result(purpose, UNKNOWN, f"the link was lost: {event.reason}", now)
         return actions
 
     def apply_result(self, purpose: Purpose | None, result: str, detail: str, now: Now) -> list[Action]:

@@ -13,10 +13,10 @@ A nack or a return does not say why the broker refused a message. In a cluster i
   names its queue, that queue is checked before the result is reported.
 - **Rejection.** A broker closes the channel on a message that it will never accept, without saying which, and discards
   those behind it. The unconfirmed messages are resent one at a time on a new channel, until one closes it again.
-- **Lost frames.** LavinMQ drops a frame that stalls in transit, and closes the channel at the next message. The
-  unconfirmed messages are resent once.
-- **Broadcasts.** LavinMQ stops routing a message at the first full queue. After a nack, each known member therefore
-  gets a copy under its own routing key.
+- **Lost frames.** LavinMQ drops a frame that stalls in transit, and closes the channel at the next message. An
+  overdue confirm is therefore followed by a message for nobody. The unconfirmed messages are resent once.
+- **Broadcasts.** LavinMQ before 2.9 stops routing a message at the first full queue. After a nack, each known member
+  therefore gets a copy under its own routing key.
 
 Resends and copies can be duplicates, which the recipient's host drops.
 """
@@ -28,9 +28,10 @@ from collections.abc import Awaitable, Callable, Sequence
 import msgspec
 import trio
 
+from fleettrio.core.model.topology import CONTROL, DLX
 from fleettrio.daemon.broker.connection import AmqpChannel, Link, ResultCallback
 from fleettrio.daemon.broker.declare import DISK_FIX, close_channel, is_exchange_missing, is_low_on_disk
-from fleettrio.daemon.broker.port import PublishResult, PublishStatus, RawPublish
+from fleettrio.daemon.broker.port import CONTENT_TYPE, PublishResult, PublishStatus, RawPublish
 from fleettrio.errors import TOPOLOGY_FIX, CallTimedOut, PermissionRefused, ProtocolMisuse, SessionLost, TopologyMissing
 
 QueueProbe = Callable[[str], Awaitable[str]]
@@ -43,12 +44,15 @@ ELECTION_LIMIT_S = 10.0
 DRAIN_LIMIT_S = 10.0
 """The retry is abandoned if other messages stay in flight for this long."""
 STALL_LIMIT_S = 10
+NUDGE_AFTER_S = 2
 PROBE_REUSE_S = 2.0
 _POLL_S = 0.01
 _REFUSALS = (PublishStatus.NACKED, PublishStatus.UNROUTABLE)
 _REJECTED, _LOST_FRAME = ("PRECONDITION_FAILED", "CONTENT_TOO_LARGE"), "UNEXPECTED_FRAME"
 """A broker's reply text starts with the name of the reply code."""
 _FIRST_COPY_ID = 2**61
+_NOBODY = "fleet.nobody"
+"""A routing key that no queue is bound with."""
 
 _InFlight = dict[int, tuple[int, RawPublish]]
 """The position and message of each publish id that one channel has not answered."""
@@ -206,7 +210,7 @@ class SessionPublisher:
 
     def _give_up(self, message: RawPublish, result: PublishResult) -> list[PublishResult]:
         """Return the refusal for reporting, or keep it until the message's queue has been checked."""
-        if message.recipients and self._link.product == "LavinMQ":
+        if message.recipients and self._link.software.stops_at_full_queue:
             copy = functools.partial(msgspec.structs.replace, message, recipients=())
             self._send([copy(id=next(self._copy_ids), routing_key=key) for key in message.recipients])
         if not (self._probe and message.queue):
@@ -229,7 +233,12 @@ class SessionPublisher:
         while True:
             if not (self._close_reason or self._to_diagnose or self._to_retry):
                 self._refused = trio.Event()
-                await (self._watch_for_stall() if self._is_quorum else self._refused.wait())
+                if self._is_quorum:
+                    await self._watch_for_stall(STALL_LIMIT_S, self._end_stalled)
+                elif self._link.software.is_lavinmq:
+                    await self._watch_for_stall(NUDGE_AFTER_S, self._nudge)
+                else:
+                    await self._refused.wait()
             if self._close_reason:
                 await self._recover()
             for publish_id, (queue, result) in list(self._to_diagnose.items()):
@@ -247,8 +256,8 @@ class SessionPublisher:
                     del self._probed[queue]
                     await trio.sleep(RETRY_DELAY_S / 2)
 
-    async def _watch_for_stall(self) -> None:
-        """Wait for a refusal. Meanwhile, end the session if the oldest message is stuck inside the broker."""
+    async def _watch_for_stall(self, limit_s: int, on_stall: Callable[[], None]) -> None:
+        """Wait for a refusal. Meanwhile, call `on_stall` if the oldest message is stuck inside the broker."""
         stalled_s = 0
         while not self._refused.is_set():
             oldest, sent = next(iter(self._in_flight), None), self._link.traffic.sent
@@ -259,8 +268,28 @@ class SessionPublisher:
                 stalled_s = 0
             elif not traffic.unsent or traffic.sent == sent:
                 stalled_s += 1
-            if stalled_s == STALL_LIMIT_S:
-                self._on_lost(CallTimedOut(f"the broker did not confirm a message within {STALL_LIMIT_S} s"))
+            if stalled_s == limit_s:
+                on_stall()
+
+    def _end_stalled(self) -> None:
+        self._on_lost(CallTimedOut(f"the broker did not confirm a message within {STALL_LIMIT_S} s"))
+
+    def _nudge(self) -> None:
+        """Publish an empty message that reaches no queue, on an exchange to which this login may write."""
+        _, oldest = next(iter(self._in_flight.values()))
+        exchange = CONTROL if oldest.exchange == DLX else oldest.exchange  # a fanout exchange ignores the key
+        nudge = RawPublish(
+            id=next(self._copy_ids),
+            exchange=exchange,
+            routing_key=_NOBODY,
+            mandatory=False,
+            persistent=False,
+            expiration_ms=0,
+            content_type=CONTENT_TYPE,
+            headers={},
+            body=b"",
+        )
+        self._write([nudge])
 
     async def _recover(self) -> None:
         """Replace the channel that the broker closed, and resend its messages ahead of new ones."""
@@ -288,7 +317,7 @@ class SessionPublisher:
                 while is_rejection and (suspects or self._in_flight) and not self._close_reason:
                     self._refused = trio.Event()
                     if self._in_flight:
-                        await self._watch_for_stall()
+                        await self._watch_for_stall(STALL_LIMIT_S, self._end_stalled)
                     else:
                         self._write([suspects.pop(0)])
         finally:

@@ -60,7 +60,7 @@ class PublishQueue:
         """Queue a publish. Raise `WouldBlock` if the queue is full, or `BrokenResourceError` if it is closed."""
         if self._is_closed:
             raise trio.BrokenResourceError
-        if len(self._waiting) >= self._capacity:
+        if len(self._waiting) >= self._capacity and not publish.is_resend:
             raise trio.WouldBlock
         self._waiting.append(publish)
         self._not_empty.set()
@@ -109,7 +109,7 @@ async def run_publish(
 
 
 async def report_unwritten(unsigned: list[Publish], window: PublishWindow, realm: Realm) -> None:
-    """Fail the publishes that are still queued when their session ends."""
+    """Report the publishes that are still queued when their session ends."""
     if ids := [*window.withdraw(), *(publish.id for publish in unsigned)]:
         await realm.handle(*map(session_ended, ids))
 

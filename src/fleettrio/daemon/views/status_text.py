@@ -278,6 +278,8 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     if row.state in WAITING_STATES and gateway.outbox.progress_note(row.key) == RECALL_LIMIT:
         why = f"{row.to_host} has not received the message and cannot store more recalls from this host"
         return f"not cancelled yet: {why}; the recall will be retried, but the message may be delivered first"
+    if gateway.awaits_next_session(row):
+        return "unknown: the broker connection was lost; do not resend it, because the daemon does when it reconnects"
     if row.reason == SLOW_LINK and row.state is SentState.OUTCOME_UNKNOWN:
         return "still sending to the broker over a slow link; do not resend it, and keep the daemon running"
     if row.reason == OTHER_COPY and row.state in WAITING_STATES:

@@ -177,7 +177,7 @@ def test_members_stay_open_if_a_retry_cannot_be_stored() -> None:
     _, alpha, _ = fleet_with_groups()
     msg_id = alpha.broadcast("ui")
     alpha.write_publish(*publishes(alpha.last))
-    alpha.run(ev.SessionClosed(1, "cut"))
+    alpha.start()
     alpha.open()
     before = {key: row for key, row in alpha.gateway.outbox.rows.items() if key[0] == msg_id}
     alpha.store_broken = True

@@ -153,7 +153,7 @@ def test_unknown_outcome_is_queried_on_next_heartbeat() -> None:
     msg_id, publish = start_send(alpha)
     alpha.write_publish(publish)
     beta.receive(alpha.signed(publish))
-    alpha.run(ev.SessionClosed(1, "reset"))
+    alpha.start()
     alpha.open()
     alpha.pop_publishes()
     beta.run(ev.HeartbeatDue())

@@ -67,13 +67,14 @@ def test_failed_retry_leaves_the_outcome_unknown(how: str) -> None:
     if how == "session ends":
         case.retry()
         case.alpha.run(ev.SessionClosed(1, "reset"))
-        case.alpha.open()
     elif how in ("busy", "store"):
         (publish,) = case.retry()
         case.alpha.run(ev.PublishNotWritten(publish.id, how, FULL))
     else:
         case.resend(how)
     assert case.state == "outcome-unknown(other-copy)"
+    if how == "session ends":
+        case.alpha.open()
     case.deliver_first()
     assert case.state == "injected"
 
@@ -118,7 +119,7 @@ def test_refusal_of_an_altered_copy_leaves_the_outcome_unknown(alteration: str, 
 
 def test_message_of_which_no_copy_arrives_is_recalled_once_it_expires() -> None:
     case = published("outcome-unknown")
-    case.resend("nacked")
+    case.resend("broker-rejected")
     case.alpha.pop_publishes()
     case.alpha.wait(92)
     case.world.settle()
