@@ -73,6 +73,7 @@ USAGE, FAILED, EXPIRED, UNKNOWN, WAITING, NO_DAEMON, NO_BROKER = 2, 3, 4, 5, 6, 
 STOPPED = 130
 """The exit code of a command interrupted by Ctrl-C."""
 
+MISMATCH_FIX = "make queue_type in fleettrio.toml match the existing queues; `fleettrio broker check` compares them"
 NODE_DOWN_FIX = "start the broker nodes that `rabbitmqctl cluster_status` does not list as running"
 PERMISSIONS_FIX = "as the broker's administrator, run the commands that `fleettrio broker permissions HOST` prints"
 TOPOLOGY_FIX = "create the shared exchanges and queues as an administrator: `fleettrio broker plan --apply --user NAME`"

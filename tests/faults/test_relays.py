@@ -11,7 +11,7 @@ from fleettrio.testing.flood import flood
 from fleettrio.testing.regions import Region, RegionFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.broker_admin import delete_queue, message_count, replace_queue, run_as_admin
+from tests.support.e2e.broker_admin import NO_RESTORES, delete_queue, message_count, replace_queue, run_as_admin
 from tests.support.e2e.calls import attach, wait_ping
 
 TIMERS = "[timers]\nbeat_s = 3\n"
@@ -21,7 +21,7 @@ BACKLOG = 8
 def three_regions(broker, far=None):
     """eu and us are joined through world. us is on the RabbitMQ node `far`, if that is given."""
     leaves = Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world", far)
-    return RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}, more=TIMERS)
+    return RegionFleet(broker, Region("world"), *leaves, settings={"probe_s": 2}, more=TIMERS, env=NO_RESTORES)
 
 
 def assert_no_internal_error(fleet):

@@ -7,7 +7,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.settling import Pending, settle
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.broker_admin import run_as_admin
+from tests.support.e2e.broker_admin import NO_RESTORES, run_as_admin
 from tests.support.e2e.calls import attach, send, take, view, wait_state
 from tests.support.e2e.shared_fleets import check_intact, connections
 
@@ -50,7 +50,7 @@ def test_settle_waits_for_confirms_and_receipts(fleet, proxy):
 
 
 def test_settle_needs_a_round_trip_through_each_control_queue(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
+    with Fleet(broker, "alpha", "beta", env=NO_RESTORES) as fleet:
         _, bindings = control_queue("beta")
         run_as_admin(fleet, lambda session: session.unbind(bindings))
         wait_until("no confirm is pending", lambda: pending(settle, fleet)[0][1].startswith("ping to beta"))

@@ -29,7 +29,8 @@ RESULTS = {
     "list": "host fleet_id hosts agents coordination requires_encryption",
     "places": "places unanswered",
     "status": "host fleet_id version pid started_at home implementation broker broker_detail broker_since lane waiting "
-    "outstanding unanswered refused problems next_step fleet out_of_date checks build files_bytes links",
+    "outstanding unanswered refused problems next_step fleet out_of_date checks build files_bytes links "
+    "waiting_at_broker dead_letters unreported_dead_letters broker_product",
     "attention": "items runs managed",
     "beside": "away_since meanwhile mail waiting",
     "show": "messages journal interrupted attempts",

@@ -236,7 +236,7 @@ class RelaunchSection(msgspec.Struct, frozen=True):
 
 
 class TimersSection(msgspec.Struct, frozen=True):
-    """`[timers]`: presence and shutdown timing."""
+    """`[timers]`: the timing of the broker session."""
 
     beat_s: Annotated[float, msgspec.Meta(ge=0.2, le=5)] = 5.0
     """The interval between presence heartbeats, in seconds.
@@ -245,6 +245,11 @@ class TimersSection(msgspec.Struct, frozen=True):
     """
     grace_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 5.0
     """How long a shutdown waits for the broker to confirm outstanding messages, in seconds."""
+    restore_s: Annotated[float, msgspec.Meta(ge=1, le=86_400)] = 30.0
+    """The interval, in seconds, at which the host restores its bindings at the broker and counts what waits there.
+
+    Each round makes about three requests for each agent.
+    """
 
 
 class LogSection(msgspec.Struct, frozen=True):

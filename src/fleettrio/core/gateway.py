@@ -23,7 +23,7 @@ from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, split_a
 from fleettrio.core.model.events import PromptTyped
 from fleettrio.core.model.handlers import Handler, Handlers, TimerHandlers, merge_tables
 from fleettrio.core.model.kinds import LIVE_KINDS
-from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
+from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.state.ledger import queue_owner
@@ -66,6 +66,7 @@ class Gateway:
         self.erasures = components.erasures
         self.clock_guard = components.clock_guard
         self.activity = components.activity
+        self.path_tests = components.path_tests
         self._restored = restored
         self.safe_mode_reason = ""
         self.handlers, self.timer_handlers = self._handlers(), self._timer_handlers()
@@ -218,6 +219,11 @@ class Gateway:
     def is_awaited_reply(self, envelope: Envelope) -> bool:
         """Return whether a message is the reply to an open request, which passes a full inbox."""
         return self.components.inbox.intake.requester_of(envelope) == envelope.to
+
+    def awaits_next_session(self, row: SentRow) -> bool:
+        """Return whether the end of a broker session has interrupted a message that the next one will resend."""
+        confirms = self.coordination.confirms if row.kind == Kind.COORD else self.components.confirms
+        return row.state is SentState.OUTCOME_UNKNOWN and confirms.interrupted.will_resend(row.key)
 
     def has_inbox(self, gid: Gid) -> bool:
         """Return whether this host consumes an inbox queue for `gid`."""
@@ -395,6 +401,7 @@ class Gateway:
         self.undeclared_inboxes = {inbox.owner.gid for inbox in inboxes}
         presence = [*self.components.presence.session_opened(now), *self.components.peer_tracker.session_opened(now)]
         resends = [
+            *self.components.confirms.interrupted.session_opened(now),
             *self.components.abandon_notifier.session_opened(now),
             *self.scheduler.session_opened(now),
             *self.files.receiver.session_opened(now),
@@ -402,6 +409,7 @@ class Gateway:
         return [*inboxes, *presence, *self.components.receipts.session_opened(now), *resends]
 
     def _leaving(self, _: ev.Leaving, now: Now) -> list[Action]:
+        self.components.confirms.interrupted.leaving()
         self.components.receipts.send_all()
         reports = [*self.components.receipts.flush(now), *self.components.refusals.flush(now)]
         return [*self.components.peer_tracker.records.flush(), *reports, *self.components.presence.leave(now)]

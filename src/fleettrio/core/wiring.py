@@ -41,6 +41,7 @@ from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.offsets import ClockOffsets
+from fleettrio.core.fleet.path_test import PathTests
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.presence import HeartbeatSender
@@ -96,6 +97,7 @@ from fleettrio.core.receipts.dead_letters import DeadLetterReporter
 from fleettrio.core.receipts.follow import Follower
 from fleettrio.core.receipts.hold_reports import HoldReports
 from fleettrio.core.receipts.incoming import LocalReceipts, ReceiptHandler
+from fleettrio.core.receipts.interrupted import InterruptedSends
 from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.receipts.refusals import Refusals
 from fleettrio.core.receipts.refused_copies import RefusedCopies
@@ -115,7 +117,7 @@ from fleettrio.core.tasks.turns import Turns
 from fleettrio.core.tasks.waiting import WaitingTasks
 from fleettrio.core.tasks.withdrawals import Withdrawals
 from fleettrio.core.tasks.workers import Workers
-from fleettrio.ids import Gid, HostId, MsgId, Now
+from fleettrio.ids import Gid, HostId, MsgId, Now, Tag
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -250,6 +252,7 @@ class Components:
     def _build_fleet(self, settings: Settings) -> None:
         me = settings.me
         self.offsets = ClockOffsets(me, self.link, self.roster)
+        self.path_tests = PathTests(me, self.link)
         self.pings = Pings(me, self.links, self.roster, self.offsets, version=settings.version)
         self.epochs = Epochs(settings, self.roster)
         self.presence = HeartbeatSender(
@@ -696,6 +699,7 @@ class Components:
             self.outbox,
             self.ledger,
             self.abandon_notifier,
+            InterruptedSends(link, self.links, self.outbox, is_in_backlog=self.backlog.looks_after),
             before_result=self.backlog.on_result,
             callbacks=self,
         )
@@ -834,7 +838,7 @@ class Components:
             },
             tagged={
                 Kind.PRESENCE: self.peer_tracker.arrive,
-                Kind.CHUNK: self.file_receiver.on_chunk,
+                Kind.CHUNK: self._on_chunk,
                 Kind.ABANDONED: self.responder.abandoned,
                 **dict.fromkeys(receipts, self.receipt_handler.receive),
             },
@@ -886,6 +890,11 @@ class Components:
         tasks = [task for task in self.tasks if self.roster.is_cut_off(task.row.from_host)]
         reviewed = [action for task in tasks for action in self.waiting_tasks.review(task, now)]
         return [*reviewed, *self.long_polls.hosts_revoked(now)]
+
+    def _on_chunk(self, tag: Tag, message: VerifiedEnvelope, now: Now) -> list[Action]:
+        if self.roster.is_local(message.envelope.host):
+            return self.path_tests.on_arrival(tag, message)
+        return self.file_receiver.on_chunk(tag, message, now)
 
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
         if row.pool:

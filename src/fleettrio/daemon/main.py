@@ -492,6 +492,7 @@ async def _run_sessions(
             body_limit=config.limits.body_bytes,
             beat_s=config.timers.beat_s,
             grace_s=config.timers.grace_s,
+            restore_s=config.timers.restore_s,
             stopping=stopping,
             distributor=trust.distributor if realm is executor else None,
             tasks=(_collect_garbage, rotator.serve_owner, clean_up, *enrolment.tasks) if realm is executor else (),

@@ -150,6 +150,14 @@ class Status(msgspec.Struct, kw_only=True):
     """The space that stored attachments use."""
     links: list[LinkView] = []
     """The ssh links that this host opens."""
+    waiting_at_broker: int | None = None
+    """Number of messages that wait at the broker for this host, as last counted. A bundle counts once."""
+    dead_letters: int | None = None
+    """Number of stored dead letters, as last counted. Null unless this host is connected and may report them."""
+    unreported_dead_letters: int | None = None
+    """Number of further dead letters, which wait for a host to report them."""
+    broker_product: str = ""
+    """The broker's software, such as `RabbitMQ` or `LavinMQ`. Empty until the daemon has logged in."""
 
 
 class ForgetHost(msgspec.Struct, forbid_unknown_fields=True):

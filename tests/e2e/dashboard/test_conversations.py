@@ -13,6 +13,7 @@ from playwright.sync_api import expect
 from fleettrio.schema.files import PIECE_BYTES
 from fleettrio.testing.fleet import Fleet
 from tests.e2e.dashboard.conversations import entry, new_agent, opened, press, reply, requests_of, row
+from tests.support.e2e.broker_admin import NO_RESTORES
 from tests.support.e2e.calls import call, send, take, wait_injected, wait_state
 from tests.support.e2e.files import HeldChunks
 
@@ -21,7 +22,7 @@ PAGE = b"<svg xmlns='http://www.w3.org/2000/svg' onload='window.owned=1'><image 
 
 @pytest.fixture(scope="module")
 def fleet(broker):
-    with Fleet(broker, "alpha", "beta") as fleet:
+    with Fleet(broker, "alpha", "beta", env=NO_RESTORES) as fleet:
         yield fleet
 
 

@@ -16,7 +16,7 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import encode_envelope
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid
 from fleettrio.wire.sealing import Opener, Sealer
-from tests.support.e2e.broker_admin import message_count, replace_queue
+from tests.support.e2e.broker_admin import NO_RESTORES, message_count, replace_queue
 from tests.support.e2e.calls import attach, call, outcome, send, take, take_ids, take_texts, wait_ping, wait_state
 from tests.support.e2e.files import chunk_gid, take_digests
 from tests.support.e2e.forger import FLEET, ForgedMessage, raw_client, signer_of, valid_message
@@ -34,13 +34,13 @@ def tap(broker):
 @pytest.fixture(scope="module")
 def fleet(tap):
     """alpha sends and reports dead letters. beta's key changes."""
-    with Fleet(tap, "alpha", "beta", "gamma", more="") as fleet:
+    with Fleet(tap, "alpha", "beta", "gamma", more="", env=NO_RESTORES) as fleet:
         yield fleet
 
 
 @pytest.fixture
 def own_fleet(tap):
-    with Fleet(tap, "alpha", "beta", "delta", more="") as fleet:
+    with Fleet(tap, "alpha", "beta", "delta", more="", env=NO_RESTORES) as fleet:
         yield fleet
 
 

@@ -25,6 +25,7 @@ from fleettrio.wire.envelope import decode_envelope
 from fleettrio.wire.files import CHUNK_BYTES, Chunk, ChunkRange, Content, Want
 from fleettrio.wire.gids import GATEWAY_SALT
 from fleettrio.wire.sealing import Sealer
+from tests.support.e2e.broker_admin import NO_RESTORES
 from tests.support.e2e.calls import attach, call, send, take, take_ids, wait_state, wait_status_text
 from tests.support.e2e.files import (
     MIB,
@@ -45,7 +46,7 @@ from tests.support.e2e.wiretap import TappedBroker
 @pytest.fixture(scope="module")
 def fleet(broker):
     """beta receives. The tests publish in the name of gamma, whose daemon knows none of their messages."""
-    with TappedBroker(broker) as tap, Fleet(tap, "alpha", "beta", "gamma") as fleet:
+    with TappedBroker(broker) as tap, Fleet(tap, "alpha", "beta", "gamma", env=NO_RESTORES) as fleet:
         yield fleet
 
 

@@ -8,6 +8,7 @@ import pytest
 from fleettrio.client.connection import CallFailed
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
+from tests.support.e2e.broker_admin import NO_RESTORES
 from tests.support.e2e.calls import attach, call, send, take, take_ids, wait_state
 from tests.support.e2e.files import (
     MIB,
@@ -30,7 +31,7 @@ INBOX_LIMIT = 3
 @pytest.fixture(scope="module")
 def fleet(broker, room):
     """alpha sends and beta receives."""
-    env = {**room.env, "FLEETTRIO_LIMITS_INBOX_MESSAGES": str(INBOX_LIMIT)}
+    env = {**room.env, **NO_RESTORES, "FLEETTRIO_LIMITS_INBOX_MESSAGES": str(INBOX_LIMIT)}
     with Fleet(broker, "alpha", "beta", "gamma", env=env) as fleet:
         yield fleet
 
@@ -146,7 +147,7 @@ def test_expiry_removes_the_partial_file(fleet, reader, size):
 
 @pytest.mark.release
 def test_revocation_removes_the_partial_file(broker):
-    with Fleet(broker, "alpha", "beta", "gamma") as fleet:
+    with Fleet(broker, "alpha", "beta", "gamma", env=NO_RESTORES) as fleet:
         alpha, beta, gamma = fleet
         reader = "reader@beta", attach(beta, "reader")
         before = received_size(beta)

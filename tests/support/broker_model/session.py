@@ -331,7 +331,7 @@ class MemoryLink:
 
     @property
     def software(self) -> BrokerSoftware:
-        return BrokerSoftware("LavinMQ", "2.12.2") if self.broker.model.is_lavinmq else BrokerSoftware("RabbitMQ")
+        return BrokerSoftware("LavinMQ", "2.8.2") if self.broker.model.is_lavinmq else BrokerSoftware("RabbitMQ")
 
     def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
         self._on_lost, self._on_event = on_lost, on_event

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from fleettrio._util.phrases import counted
 from fleettrio.cli.common.attention_view import fetch_attention, print_attention
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.fleet_view import (
@@ -42,6 +43,20 @@ def show_status(connect: Callable[..., Link], *, check: bool = False, as_json: b
     return FAILED if found.problems else 0
 
 
+def _at_broker(found: Status) -> list[tuple[str, str]]:
+    """Return the field for what waits at the broker, if it has been counted."""
+    if found.waiting_at_broker is None:
+        return []
+    text = f"{counted(found.waiting_at_broker, 'message')} at the broker for this host"
+    if found.dead_letters is not None:
+        text += f"; {counted(found.dead_letters, 'dead letter')}"
+    if found.unreported_dead_letters:
+        text += f" and {found.unreported_dead_letters} not yet reported"
+    if found.dead_letters:
+        text += " (fleettrio dlq list)"
+    return [("waiting", text)]
+
+
 def _print_status(found: Status, items: list[AttentionItem] | None) -> None:
     print_header(found)
     refused = ", ".join(f"{one_line(reason, 40)} {count}" for reason, count in sorted(found.refused.items()))
@@ -52,6 +67,7 @@ def _print_status(found: Status, items: list[AttentionItem] | None) -> None:
         ("started", format_time(found.started_at)),
         ("home", found.home),
         ("broker", format_broker(found, with_cause=False)),
+        *_at_broker(found),
         *(("link", one_line(f"{link.host}: {link.state} (ssh {link.ssh})", 400)) for link in found.links),
         ("hosts", f"{len(found.fleet.hosts)}, agents {len(found.fleet.agents)}"),
         ("refused", refused or "none"),

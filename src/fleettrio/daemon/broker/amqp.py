@@ -46,6 +46,7 @@ from aiormq.channel import Channel
 from aiormq.connection import Connection
 
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.daemon.broker.connection import AmqpChannel, Refused, ResultCallback
 from fleettrio.daemon.broker.declare import QueueCounts, TopologyChannel
 from fleettrio.daemon.broker.fast_path import FastChannel, FastPath
@@ -169,8 +170,8 @@ class _Link:
         return self._server_property("cluster_name")
 
     @property
-    def product(self) -> str:
-        return self._server_property("product")
+    def software(self) -> BrokerSoftware:
+        return BrokerSoftware(self._server_property("product"), self._server_property("version"))
 
     def _server_property(self, name: str) -> str:
         return "" if self.is_closed else str(self._connection.server_properties.get(name, ""))
@@ -240,12 +241,13 @@ class _Link:
         setattr(self._connection, UNBLOCKED, aio_unblocked)
         self._connection.closing.add_done_callback(lambda closing: on_lost(_closed_error(self._role, closing)))
 
-    async def call[T](self, what: str, coroutine: Coroutine[Any, Any, T]) -> T:
+    async def call[T](self, what: str, coroutine: Coroutine[Any, Any, T], patience_s: float = 0.0) -> T:
         """Run `coroutine` on the asyncio loop, with the errors and shielding described in `AmqpChannel.call`."""
         try:
-            return await self._wait_for_reply(self.spawn(coroutine, self._calling))
+            return await self._wait_for_reply(self.spawn(coroutine, self._calling), patience_s)
         except trio.TooSlowError:
-            lost: SessionLost = CallTimedOut(f"{what}: the broker did not answer within {self._call_limit_s:g} s")
+            limit_s = max(self._call_limit_s, patience_s)
+            lost: SessionLost = CallTimedOut(f"{what}: the broker did not answer within {limit_s:g} s")
         except tuple(REFUSALS) as error:
             raise Refused(REFUSALS[type(error)], describe_error(error)) from error
         except (Exception, asyncio.CancelledError) as error:
@@ -262,16 +264,20 @@ class _Link:
         """Bound the duration of calls on a connection whose steady traffic would otherwise hide a hung one."""
         self._max_call_s = _MAX_CALL_LIMITS * self._call_limit_s
 
-    async def _wait_for_reply[T](self, call: asyncio.Task[T]) -> T:
-        """Return the result of `call`. Raises `trio.TooSlowError` after `call_limit_s` without progress."""
+    async def _wait_for_reply[T](self, call: asyncio.Task[T], patience_s: float) -> T:
+        """Return the result of `call`.
+
+        Raises `trio.TooSlowError` after `call_limit_s` without progress, but not within `patience_s`.
+        """
         done, reader = trio.Event(), self.streams.reader
         assert reader is not None
-        give_up_at = trio.current_time() + self._max_call_s
+        started_at = trio.current_time()
         call.add_done_callback(lambda _: done.set())
         with trio.move_on_after(self._call_limit_s, shield=True):
             await done.wait()
         while not call.done():
-            deadline = min(reader.last_progress + self._call_limit_s, give_up_at)
+            deadline = min(reader.last_progress + self._call_limit_s, started_at + self._max_call_s)
+            deadline = max(deadline, started_at + patience_s)
             if deadline <= trio.current_time():
                 call.cancel()
                 raise trio.TooSlowError
@@ -285,12 +291,13 @@ class _Link:
         on_results: ResultCallback | None = None,
         on_closed: Callable[[AmqpChannel, str], None] | None = None,
         on_cancelled: Callable[[], None] | None = None,
+        patience_s: float = 0.0,
     ) -> AmqpChannel:
         if self.is_closed:
             raise SessionLost(f"the {self._role} connection is closed")
         opening = self._connection.channel(publisher_confirms=on_results is not None, on_return_raises=True)
-        opened = cast(Channel, await self.call(f"an AMQP channel of the {self._role} connection", opening))
-        channel: AmqpChannel = StandardChannel(self, opened, next(self._serials), on_results)
+        opened = cast(Channel, await self.call(f"an AMQP channel of the {self._role} connection", opening, patience_s))
+        channel: AmqpChannel = StandardChannel(self, opened, next(self._serials), on_results, patience_s)
         if self._fast_path is not None and not self._fallback_reason:
             channel = fast = FastChannel(self._fast_path, channel, opened.number, self.epoch, on_results)
             opened.closing.add_done_callback(lambda closing: fast.on_closed(_close_reason(closing)))

@@ -6,6 +6,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.daemon.broker.port import PublishResult, RawDelivery, RawPublish, SessionEvent, Traffic
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Seconds
@@ -92,8 +93,8 @@ class Link(Protocol):
         """See `BrokerSession.cluster_name`."""
 
     @property
-    def product(self) -> str:
-        """The name of the broker's software."""
+    def software(self) -> BrokerSoftware:
+        """See `BrokerSession.software`."""
 
     def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
         """Register the connection's callbacks.
@@ -107,9 +108,10 @@ class Link(Protocol):
         on_results: ResultCallback | None = None,
         on_closed: Callable[[AmqpChannel, str], None] | None = None,
         on_cancelled: Callable[[], None] | None = None,
+        patience_s: float = 0.0,
     ) -> AmqpChannel:
         """Open an AMQP channel, with publisher confirms if `on_results` is given.
 
         `on_closed` is called with the channel and the reason when it closes, and `on_cancelled` when the broker cancels
-        its consumer. Raises `SessionLost`.
+        its consumer. `patience_s` is the least time that its calls are given. Raises `SessionLost`.
         """

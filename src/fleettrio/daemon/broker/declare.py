@@ -18,6 +18,7 @@ import msgspec
 import trio
 
 from fleettrio.config.broker import QueueType
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS, Binding, Exchange, Queue
 from fleettrio.daemon.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.daemon.broker.port import ConsumerLocked, QueueForbidden, QueueMismatch
@@ -62,16 +63,21 @@ class QueueCounts(msgspec.Struct, frozen=True):
 class TopologyChannel:
     """Manages exchanges, queues and bindings on a dedicated channel. Exclusive queues belong to `link`."""
 
-    def __init__(self, link: Link, queue_type: QueueType = "classic") -> None:
+    def __init__(self, link: Link, queue_type: QueueType = "classic", *, patience_s: float = 0.0) -> None:
+        self._patience_s = patience_s
         self._queue_type = queue_type
         self._link = link
         self._channel: AmqpChannel | None = None
         self._lock = trio.Lock()
 
+    @property
+    def software(self) -> BrokerSoftware:
+        return self._link.software
+
     async def open(self) -> AmqpChannel:
         """Return the channel, opening it if necessary. Every other method does this itself."""
         if self._channel is None or self._channel.is_closed:
-            self._channel = await self._link.open_channel()
+            self._channel = await self._link.open_channel(patience_s=self._patience_s)
         return self._channel
 
     async def _call(self, what: str, method: str, **arguments: Any) -> Any:
@@ -106,7 +112,7 @@ class TopologyChannel:
             elif not await self._ensure_shared(resource):
                 hidden.append(resource.name)
         for binding in bindings:
-            await self._bind(binding)
+            await self.bind(binding)
         return hidden
 
     async def inspect(self, resource: Exchange | Queue) -> Inspection:
@@ -157,15 +163,19 @@ class TopologyChannel:
                 await self._declare(resource)
         return True
 
-    async def _bind(self, binding: Binding) -> None:
+    async def bind(self, binding: Binding) -> bool:
+        """Ensure that a binding exists. Return False if it is a shared one that this user may not create."""
         what = f"binding of {binding.queue} to {binding.exchange}"
         with translate_refusal(what, binding.queue):
             try:
                 await self._call(what, "queue_bind", **_binding_arguments(binding))
             except Refused as refused:
                 # A user who may not bind a shared queue did not create it, and its creator has already bound it.
-                if not (binding.shared and (refused.code == ACCESS_REFUSED or _is_node_down(refused))):
+                if binding.shared and refused.code == ACCESS_REFUSED:
+                    return False
+                if not (binding.shared and _is_node_down(refused)):
                     raise
+        return True
 
     async def unbind(self, bindings: Sequence[Binding]) -> None:
         """See `BrokerSession.unbind`."""

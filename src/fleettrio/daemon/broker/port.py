@@ -16,8 +16,9 @@ import msgspec
 import trio
 
 from fleettrio.config.broker import BrokerSettings, QueueType
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.core.model.topology import Binding, Exchange, Queue
-from fleettrio.errors import LoginRefused, PermissionRefused
+from fleettrio.errors import LoginRefused, PermissionRefused, TopologyMissing
 from fleettrio.ids import Seconds, Tag
 from fleettrio.wire.headers import RawHeaders
 
@@ -128,6 +129,10 @@ class QueueMismatch(Exception):
     """The queue exists with different arguments or a different type (406). An operator must fix this."""
 
 
+RestoreError = TopologyMissing | QueueMismatch | ConsumerLocked
+"""Why a part of the topology could not be restored. The session stays usable."""
+
+
 def is_login_refused(error: BaseException) -> bool:
     """Return whether opening a session failed with a refused login on at least one of the configured brokers."""
     return isinstance(error, LoginRefused) or isinstance(error.__cause__, LoginRefused)
@@ -154,6 +159,10 @@ class BrokerSession(Protocol):
         """The name that the broker gave in the handshake, if any."""
 
     @property
+    def software(self) -> BrokerSoftware:
+        """The product and version that the broker gave in the handshake. Unknown once the session has closed."""
+
+    @property
     def last_received(self) -> Seconds:
         """Monotonic time at which data was last received on the publishing connection."""
 
@@ -170,6 +179,15 @@ class BrokerSession(Protocol):
         assumed to exist. Raises `QueueMismatch` (406), `ConsumerLocked` (403, 405) or `SessionLost`. If cancelled, some
         of the resources may have been created.
         """
+
+    async def restore_topology(self) -> RestoreError | None:
+        """Declare again what this session has declared and not removed. Return the first error, after trying the rest.
+
+        This outlasts a stalled link. Raises `SessionLost`.
+        """
+
+    async def ready_counts(self, queues: Sequence[str]) -> dict[str, int]:
+        """Count the ready messages of those queues that the broker tells about. This too outlasts a stalled link."""
 
     async def consume(
         self,

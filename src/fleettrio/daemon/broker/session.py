@@ -17,29 +17,35 @@ import trio
 
 from fleettrio._util.observe import failpoint
 from fleettrio.config.broker import QueueType
+from fleettrio.core.model.broker_software import BrokerSoftware
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.daemon.broker import quorum
 from fleettrio.daemon.broker.bundles import Unsettled, dead_letter, split
 from fleettrio.daemon.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.daemon.broker.declare import MISMATCH, TopologyChannel, close_channel, translate_refusal
+from fleettrio.daemon.broker.declared import DeclaredTopology
 from fleettrio.daemon.broker.port import (
     ConsumerCancelled,
+    ConsumerLocked,
     LinkBlocked,
     PublishResult,
     PublishStatus,
     RawDelivery,
     RawPublish,
+    RestoreError,
     SessionEvent,
     Traffic,
 )
 from fleettrio.daemon.broker.publisher import QueueProbe, SessionPublisher
-from fleettrio.errors import CallTimedOut, ProtocolMisuse, SessionLost
+from fleettrio.errors import CallTimedOut, ProtocolMisuse, QueueUnavailable, SessionLost
 from fleettrio.ids import Seconds, Tag
 
 _RESULT_CAPACITY = 65_536
 """Capacity of the result channel, in batches. It exceeds any publishing window, so filling it is a bug."""
 _EVENT_CAPACITY = 4_096
 _FIRST_OWN_ID = 2**62
+_UPKEEP_PATIENCE_S = 90.0
+"""A call that times out ends the session. One that nobody waits for must not do so before the heartbeats would."""
 
 CLOSED = "the session is closed"
 BROKER_CANCELLED = "the broker cancelled the consumer: its queue is gone, or an acknowledgement timed out"
@@ -87,6 +93,7 @@ class AmqpSession:
         self._idle_setups: list[TopologyChannel] = []
         self.queue_type = queue_type
         self._is_quorum = queue_type == "quorum"
+        self._declared = DeclaredTopology(self._is_consumed)
         self._publisher = SessionPublisher(
             publishing, self._on_results, self._fail, is_quorum=self._is_quorum, probe=probe, split=self._split
         )
@@ -131,6 +138,10 @@ class AmqpSession:
     @property
     def cluster_name(self) -> str:
         return self._publishing.cluster_name
+
+    @property
+    def software(self) -> BrokerSoftware:
+        return self._publishing.software
 
     @property
     def last_received(self) -> Seconds:
@@ -183,8 +194,30 @@ class AmqpSession:
     ) -> None:
         with self._setup() as setup:
             await setup.declare(exchanges, queues, bindings)
+        self._declared.add(exchanges, queues, bindings)
+
+    @functools.cached_property
+    def _upkeep(self) -> TopologyChannel:
+        return TopologyChannel(self._declaring, self.queue_type, patience_s=_UPKEEP_PATIENCE_S)
+
+    def _is_consumed(self, queue: str) -> bool:
+        return queue in self._consumers and bool(self._consumers[queue].tag)
+
+    async def restore_topology(self) -> RestoreError | None:
+        return await self._declared.restore(self._upkeep)
+
+    async def ready_counts(self, queues: Sequence[str]) -> dict[str, int]:
+        ready = {}
+        for queue in queues:
+            with contextlib.suppress(ConsumerLocked, QueueUnavailable):
+                if counts := await self._upkeep.counts(queue):
+                    ready[queue] = counts.ready
+        return ready
 
     async def unbind(self, bindings: Sequence[Binding]) -> None:
+        if not bindings:
+            return
+        await self._declared.drop_bindings(bindings)
         with self._setup() as setup:
             await setup.unbind(bindings)
 
@@ -194,9 +227,10 @@ class AmqpSession:
         return None if counts is None else counts.ready
 
     async def delete_queue(self, queue: str, *, if_empty: bool = True) -> bool:
-        consumer = self._consumers.get(queue)
-        if consumer is not None and consumer.tag:
+        if self._is_consumed(queue):
             raise ProtocolMisuse(f"cannot delete queue {queue} while consuming it; call stop_consuming() first")
+        await self._declared.drop_queue(queue)
+        consumer = self._consumers.get(queue)
         if if_empty and self._is_quorum:
             if self.unacked_count(queue):
                 return False

@@ -21,7 +21,7 @@ from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.core.notify.rights import describe_rights
 from fleettrio.daemon.agents.deliver import program_problem
 from fleettrio.daemon.doctor.bridge import bridge_checks
-from fleettrio.daemon.doctor.broker import QUEUE_FIXES, link_problem
+from fleettrio.daemon.doctor.broker import link_problem, queue_fix, version_warnings
 from fleettrio.daemon.doctor.environment import environment_problems
 from fleettrio.daemon.doctor.outages import outage_problems
 from fleettrio.daemon.doctor.restores import fleet_file_problems, replaced_key_problems
@@ -117,6 +117,8 @@ class Diagnostics:
         if self._executor.session:
             lane, why = self._executor.session.broker.io_path
             checks.append(Check("lane", True, f"{lane}: {why}" if why else lane))
+        checks += version_warnings("broker", self._executor.software)
+        checks += version_warnings("coordinator", self._executor.coordinator_software)
         leads = gateway.leads
         if leads.is_configured and not self._coordinator_problems() and not self._offline_fix:
             reporters = ", ".join(leads.reporters()) or "no host"
@@ -144,6 +146,7 @@ class Diagnostics:
             *(check for check in self._ssh_checks() if not check.ok),
             *([] if self._is_disconnection_explained else self._link_problems()),
             *self._coordinator_problems(),
+            *self._topology_problems(),
             *(check for check in self._route_checks() if not check.ok),
             *self._trust.logins.problems(),
             *self._reporter_problems(),
@@ -259,7 +262,8 @@ class Diagnostics:
         """Diagnose a broker connection, unless the host is deliberately offline, which a separate check reports."""
         if self._offline_fix:
             return []
-        problem = link_problem(section, link, config, (self._executor.clock.now().wall - since) / 1000)
+        software = self._executor.software if section == "broker" else self._executor.coordinator_software
+        problem = link_problem(section, link, config, (self._executor.clock.now().wall - since) / 1000, software)
         return [problem] if problem else []
 
     def _coordinator_problems(self) -> list[Check]:
@@ -275,10 +279,17 @@ class Diagnostics:
             found = self._connection_problems("coordinator", link, self._config.coordinator, self._started_at)
             return [msgspec.structs.replace(check, detail=f"coordinator: {check.detail}") for check in found]
         if state not in ("open", ""):
-            is_taken = state == "owned-elsewhere"
-            fix = "stop the other daemon that uses this coordId" if is_taken else QUEUE_FIXES.get(state, "")
+            fix = queue_fix(state, self._executor.coordinator_software, is_mailbox=True)
             return [Check("coordinator", False, f"the mailbox of {leads.coord_id} is {state}", fix, state)]
         return []
+
+    def _topology_problems(self) -> list[Check]:
+        sessions = {"broker": self._executor.session, "coordinator": self._executor.coordinator}
+        return [
+            Check(name, False, ports.survey.problem, ports.survey.fix, "topology-missing")
+            for name, ports in sessions.items()
+            if ports and ports.survey.problem
+        ]
 
     def _reporter_problems(self) -> list[Check]:
         """Check that this host can read the dead letters it should report.
@@ -367,7 +378,8 @@ class Diagnostics:
             name = entity.name if entity else "attachments" if gid == self._gateway.settings.me.gid else ""
             if name and state != "open":
                 detail = f"the broker queue of {name} is {state}"
-                problems.append(Check(f"inbox {name}", False, detail, QUEUE_FIXES.get(state, ""), state))
+                fix = queue_fix(state, self._executor.software)
+                problems.append(Check(f"inbox {name}", False, detail, fix, state))
         now = self._executor.clock.now().wall
         for entity in self._gateway.roster.entities.values():
             if problem := self._executor.agent_states.screen_problems.get(entity.gid):

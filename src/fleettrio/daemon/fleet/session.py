@@ -51,6 +51,7 @@ from fleettrio.daemon.fleet.inboxes import Inboxes, InboxRequests, run_inboxes
 from fleettrio.daemon.fleet.lane_watch import run_lane_watch
 from fleettrio.daemon.fleet.publish import PublishQueue, report_confirms, run_confirms, run_publish
 from fleettrio.daemon.fleet.realm import CoordinatorRealm, Realm
+from fleettrio.daemon.fleet.upkeep import RESTORE_S, run_upkeep
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.session_ports import LanePorts, SessionPorts
 from fleettrio.daemon.runtime.window import DIRECT_QUEUE_S, SSH_QUEUE_S, WINDOW_BYTES, PublishWindow
@@ -82,6 +83,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True):
     grace_s: float
     stopping: trio.Event
     """Set to request a graceful shutdown."""
+    restore_s: float = RESTORE_S
     distributor: Distributor | None = None
     """Exchanges fleet files over this broker. The coordinator's fleet file is always imported by hand."""
     tasks: tuple[Callable[[Lanes], Awaitable[None]], ...] = ()
@@ -121,6 +123,7 @@ async def run_session(session: Session, epoch: int) -> None:
     lanes: Lanes | None = None
     try:
         async with session.open_lanes(session.settings, epoch) as lanes:
+            realm.set_software(lanes.control.software)
             await _run_connected(session, lanes, epoch)
     finally:
         # On closing, the adapter settled every outstanding publish. Report those results to the waiting senders.
@@ -177,8 +180,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                 await _consume_own(intake, session, lanes, owners)
                 await realm.handle(ev.SessionOpened(epoch, creation_time_in(lanes.control.cluster_name)))
                 await intake.start(run_dead_letters, lanes.data, realm, session.verifier)
-                for task in (*session.tasks, *(session.distributor.tasks if session.distributor else ())):
-                    intake.start_soon(task, lanes)
+                _start_tasks(intake, session, lanes, ports)
                 lane, why = lanes.data.io_path
                 log.info("session open", epoch=epoch, coordinator=session.is_coordinator, lane=lane, lane_why=why)
                 await session.stopping.wait()
@@ -193,6 +195,12 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
     finally:
         realm.set_session(None)
         await _report_closed(lanes, realm, closed)
+
+
+def _start_tasks(nursery: trio.Nursery, session: Session, lanes: Lanes, ports: SessionPorts) -> None:
+    nursery.start_soon(run_upkeep, ports.survey, lanes, session.realm, session.restore_s)
+    for task in (*session.tasks, *(session.distributor.tasks if session.distributor else ())):
+        nursery.start_soon(task, lanes)
 
 
 async def _start_consumer(

@@ -31,6 +31,7 @@ from fleettrio.daemon.fleet.dead_letters import CAUSES
 from fleettrio.daemon.fleet.trust import TrustReloader
 from fleettrio.daemon.metrics.model import Histogram, Metric
 from fleettrio.daemon.regions.service import RelayService
+from fleettrio.daemon.runtime.broker_survey import BrokerSurvey
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.runtime.outcomes import BUCKETS_MS, OTHER, Durations, OutcomeStats
 from fleettrio.daemon.store.store import Store
@@ -90,6 +91,8 @@ class Collector:
         yield from _inboxes(gateway, now.wall)
         yield from _events(gateway, self._trust.distributor.refused)
         yield from _brokers(gateway)
+        if self._executor.session:
+            yield from _survey(self._executor.session.survey)
         yield from _peers(gateway, now.wall)
         yield from _health(gateway, store, now)
         yield Metric("files_size_bytes", "The space that stored attachments use.", self._executor.files_bytes())
@@ -175,6 +178,19 @@ def _brokers(gateway: Gateway) -> _Metrics:
     yield Metric("broker_state", "1 for the current state of each configured broker.", states, "broker state")
     unconfirmed = gateway.link.pending_count + gateway.coordination.link.pending_count
     yield Metric("pending_confirms", "Publishes that a broker has yet to confirm.", unconfirmed)
+
+
+def _survey(survey: BrokerSurvey) -> _Metrics:
+    yield Metric(
+        "broker_topology_broken",
+        "Whether the broker lacks an exchange, queue or binding that this host cannot restore.",
+        bool(survey.problem),
+    )
+    if survey.waiting is not None:
+        yield Metric("broker_waiting_messages", "Messages that wait at the broker for this host.", survey.waiting)
+    counts = {"unreported": survey.unreported, "reported": survey.reported}
+    if known := {state: count for state, count in counts.items() if count is not None}:
+        yield Metric("dead_letters_stored", "Dead letters at the broker, if this host may report them.", known, "state")
 
 
 def _peers(gateway: Gateway, wall: WallMs) -> _Metrics:

@@ -21,6 +21,7 @@ from fleettrio.daemon.broker.port import (
     RawDelivery,
 )
 from fleettrio.daemon.fleet.backoff import SESSION_ERRORS, Backoff
+from fleettrio.daemon.fleet.upkeep import run_restores
 from fleettrio.daemon.regions.routing import model, topology
 from fleettrio.daemon.regions.routing.links import wanted_connections
 from fleettrio.daemon.regions.routing.sender import PREFETCH
@@ -52,6 +53,7 @@ class RelaySession:
         self._packets: dict[int, model.SentPacket] = {}
         self._unconfirmed_bytes = 0
         nursery.start_soon(broker.run_until_lost)
+        nursery.start_soon(run_restores, broker)
         nursery.start_soon(self._run_results)
         nursery.start_soon(self._run_events)
 

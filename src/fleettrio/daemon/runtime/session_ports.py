@@ -17,6 +17,7 @@ from fleettrio.core.model.events import (
 from fleettrio.core.model.kinds import lane_of
 from fleettrio.core.model.tiers import Lane, Tier
 from fleettrio.daemon.broker.port import CONTENT_TYPE, BrokerSession, RawPublish
+from fleettrio.daemon.runtime.broker_survey import BrokerSurvey
 from fleettrio.daemon.runtime.window import PublishWindow
 from fleettrio.ids import Seconds
 
@@ -49,6 +50,7 @@ class SessionPorts(msgspec.Struct, frozen=True):
     """This host has the `report` grant, but its broker login may not read the dead-letter queue."""
     dead_letters_error: str = ""
     """The broker's explanation, if the cluster node of the dead-letter queue is down."""
+    survey: BrokerSurvey = msgspec.field(default_factory=BrokerSurvey)
 
     @property
     def broker(self) -> BrokerSession:

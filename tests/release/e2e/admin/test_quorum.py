@@ -5,8 +5,7 @@ import shlex
 import pytest
 
 from fleettrio.core.model.topology import REPORTED_DEAD_LETTERS, inbox_name
-from fleettrio.daemon.doctor.broker import MISMATCH_FIX
-from fleettrio.errors import FAILED
+from fleettrio.errors import FAILED, MISMATCH_FIX
 from fleettrio.identity.private_files import write_private
 from fleettrio.schema import Send
 from fleettrio.testing.fleet import Fleet

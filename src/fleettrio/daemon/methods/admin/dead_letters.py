@@ -189,7 +189,7 @@ class DeadLetterMethods:
         if realm.session is None:
             why = realm.link.send_error() or ("broker-unreachable", "no connection to the broker")
             raise CallError(NO_BROKER, why[0], why[1], "check the broker connection with `fleettrio status`")
-        broker = realm.session.broker
+        broker, survey = realm.session.broker, realm.session.survey
         async with self._lock:
             try:
                 yield broker
@@ -202,6 +202,7 @@ class DeadLetterMethods:
             finally:
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + 5), contextlib.suppress(SessionLost):
                     await broker.release(REPORTED_DEAD_LETTERS)
+                survey.request_round()  # the number of dead letters may have changed
 
     async def _find(self, broker: BrokerSession, suffix: str) -> RawDelivery:
         """Fetch the dead letter whose id ends with `suffix`, leaving it unacknowledged."""

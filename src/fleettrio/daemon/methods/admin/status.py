@@ -21,11 +21,13 @@ from fleettrio.daemon.agents.launch.launcher import attach_command
 from fleettrio.daemon.doctor.bridge import bridge_view
 from fleettrio.daemon.doctor.checks import Diagnostics, agent_checks, broker_status
 from fleettrio.daemon.doctor.outages import outage_warnings
+from fleettrio.daemon.doctor.path import path_checks
 from fleettrio.daemon.doctor.ssh import upgrade_advice
 from fleettrio.daemon.fleet.ssh.keeper import SshLinks
 from fleettrio.daemon.fleet.trust import TrustReloader
 from fleettrio.daemon.notify import Notifier
 from fleettrio.daemon.regions.admin import RelayAdmin
+from fleettrio.daemon.runtime.broker_survey import BrokerSurvey
 from fleettrio.daemon.runtime.calls import NEW_CALL
 from fleettrio.daemon.runtime.executor import Executor
 from fleettrio.daemon.socket.auth.callers import Caller
@@ -269,6 +271,7 @@ class StatusMethods:
         gateway, link = self._gateway, self._gateway.link
         fleet = self._view.fleet()
         problems = self._diagnostics.failing()
+        survey = self._executor.session.survey if self._executor.session else BrokerSurvey()
         return schema.Status(
             host=gateway.settings.me.host,
             fleet_id=gateway.settings.me.fleet_id,
@@ -279,6 +282,7 @@ class StatusMethods:
             implementation=_accel.IMPLEMENTATION,
             broker=self._broker_status(),
             broker_detail=link.detail,
+            broker_product=self._executor.software.product,
             broker_since=self._executor.link_changed_at or self._started_at,
             lane=self._executor.session.broker.io_path[0] if self._executor.session else "",
             waiting=sum(gateway.ledger.queue(gid).count for gid in gateway.roster.entities),
@@ -295,6 +299,9 @@ class StatusMethods:
             fleet=fleet,
             checks=problems,
             build=self._build,
+            waiting_at_broker=survey.waiting,
+            dead_letters=survey.reported,
+            unreported_dead_letters=survey.unreported,
         )
 
     async def fleet(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Fleet:
@@ -355,10 +362,13 @@ class StatusMethods:
             raise CallError(NO_BROKER, *why, NOT_LIVE_HINT if why[0] == NOT_LIVE else self._diagnostics.link_fix())
 
     async def doctor(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.DoctorReport:
+        path = await path_checks(self._executor)  # first, since it brings the other findings up to date
         agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._executor.clock.now().wall)
         stalled = stalled_transfers(self._gateway, self._executor.clock.now().wall)  # reads all queued messages
         agents += outage_warnings(self._gateway, self._executor.clock.now())
-        return schema.DoctorReport([*self._diagnostics.passing(), *agents, *self._diagnostics.failing(), *stalled])
+        return schema.DoctorReport(
+            [*self._diagnostics.passing(), *path, *agents, *self._diagnostics.failing(), *stalled]
+        )
 
     async def reload(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Reloaded:
         fleet = await self._trust.reload()

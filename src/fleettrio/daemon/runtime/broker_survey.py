@@ -1,0 +1,35 @@
+"""What an open session last found at its broker. `daemon.fleet.upkeep` looks, and `status` and the metrics read."""
+
+import trio
+
+
+class BrokerSurvey:
+    """The findings of the latest round, and the means to ask for another."""
+
+    def __init__(self) -> None:
+        self.problem, self.fix = "", ""
+        """What this host needs at the broker and cannot restore by itself, and the remedy."""
+        self.waiting: int | None = None
+        """The messages in this host's queues that the broker has not handed over."""
+        self.unreported: int | None = None
+        self.reported: int | None = None
+        """The dead letters that await a reporter, and those that are stored. None if this host may not count them."""
+        self._requested = trio.Event()
+        self._next_round_done = trio.Event()
+
+    def request_round(self) -> None:
+        self._requested.set()
+
+    async def refresh(self) -> None:
+        """Wait for a round that begins after this call. The caller needs a deadline, since the session may end."""
+        done = self._next_round_done
+        self.request_round()
+        await done.wait()
+
+    async def next_round(self, interval_s: float) -> trio.Event:
+        """Wait for the interval or for a request. Return the event to set at the end of the round."""
+        with trio.move_on_after(interval_s):
+            await self._requested.wait()
+        done = self._next_round_done
+        self._requested, self._next_round_done = trio.Event(), trio.Event()
+        return done
