@@ -1,7 +1,6 @@
 """`fleettrio config`: show, validate and locate the configuration."""
 
 import os
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -10,14 +9,12 @@ import msgspec
 
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
-from fleettrio.config.broker import BrokerSettings
-from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.config.paths import resolve_paths
 from fleettrio.config.profiles import Profile
 from fleettrio.config.settings import Config, load_config
-from fleettrio.config.uris import AMBIGUITY, ENCODING_FIX, parse_uri
+from fleettrio.config.uris import parse_uri
 from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import read_host_key
-from fleettrio.identity.private_files import make_private_folder, write_private
 
 _PLAIN_SECTIONS = ("bridge", "limits", "loops", "store", "files", "timers", "clients", "relaunch", "log", "metrics")
 """The sections that have nothing to hide."""
@@ -155,34 +152,6 @@ def broker_config_problems(config_: Config) -> list[str]:
     from fleettrio.daemon.config_checks import connection_problems
 
     return [line for name, section in config_.broker_sections.items() for line in connection_problems(section, name)]
-
-
-def add_broker(paths: Paths, text: str) -> None:
-    """Write a `[broker]` section for the URI `text`, moving any password to a private file in the key directory.
-
-    Raise `ConfigError`, without changing anything, if a broker is already configured or the URI is invalid.
-    """
-    from fleettrio.config.editing import edit_toml
-    from fleettrio.daemon.broker.login import uri_problems
-
-    if not load_config(os.environ).is_standalone:
-        raise ConfigError(["a broker is already configured"], hint=f"edit [broker] in {paths.config_file}")
-    if problems := uri_problems(BrokerSettings(uris=(text,))):
-        raise ConfigError([problem.replace("broker.uris[0]", "--broker") for problem in problems])
-    uri = parse_uri(text)
-    if uri.is_ambiguous:
-        raise ConfigError([f"--broker: {AMBIGUITY}"], hint=ENCODING_FIX)
-    secret = paths.keys_dir / "broker.password"
-    section: dict[str, Any] = {"uris": [uri.without_login]}
-    if uri.user or uri.password:
-        section["user"] = uri.user or "guest"
-    if uri.password:
-        section["password_file"] = str(secret)
-    make_private_folder(paths.config_dir)
-    with edit_toml(paths.config_file) as document:
-        document["broker"] = section
-    if uri.password:
-        write_private(Path(os.path.realpath(secret)), f"{uri.password}\n".encode(), replace=True)
 
 
 def _host_id(config_: Config) -> str:

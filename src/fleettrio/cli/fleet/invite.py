@@ -3,14 +3,11 @@
 import os
 import re
 import secrets
-import ssl
 from collections.abc import Iterable
-from pathlib import Path
 
 import click
 import msgspec
 
-from fleettrio._util.usertext import decode_lenient
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.grants import TRUST_ADVICE, describe_member, describe_own, own_hosts, own_option, parse_grants
@@ -19,7 +16,7 @@ from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import note, print_json
 from fleettrio.cli.fleet.host_logins import reconcile_logins
-from fleettrio.cli.fleet.join import read_password_file
+from fleettrio.cli.fleet.login_files import read_certificates, read_password_file
 from fleettrio.client.outdated import check_daemon
 from fleettrio.config.addresses import is_loopback
 from fleettrio.config.broker import BrokerSettings
@@ -37,8 +34,6 @@ from fleettrio.ids import HostId, WallMs
 from fleettrio.schema import Empty, Status
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet
 from fleettrio.wire.invitation import INVITATION_LIFE_MS, Invitation
-
-_CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 
 
 class InviteResult(msgspec.Struct):
@@ -76,7 +71,8 @@ def invite(
     """Invite a host to the fleet.
 
     Run this on the fleet owner's host, and pass the printed line to `fleettrio join` on the new one. The line is a
-    secret. It works once, expires after 15 minutes, and replaces any earlier invitation for HOST.
+    secret. It works once, expires after 15 minutes, and replaces any earlier invitation for HOST. It carries this
+    host's broker settings, and up to 16 KiB of its CA certificates.
 
     Invite only people you trust: a member can give tasks to every agent, and get work that is sent to a shared role.
 
@@ -113,7 +109,7 @@ def invite(
         secret=secrets.token_bytes(32),
         expires_at=WallMs(now + INVITATION_LIFE_MS),
         uris=tuple(address.without_login for address in addresses),
-        ca=_certificates(section.ca_file),
+        ca=read_certificates(section.ca_file, "broker.ca_file") if section.ca_file else (),
         user=user,
         password=password,
         allow_plaintext=section.allow_plaintext,
@@ -191,16 +187,6 @@ def _require_daemon() -> str:
         message = "this host's daemon answers the new host, but it is not connected to the broker"
         raise BrokerUnavailable(message, hint="fleettrio up --wait-ready")
     return status.host
-
-
-def _certificates(ca_file: str) -> tuple[bytes, ...]:
-    """Return the certificates in a PEM file, and nothing else that it may contain, such as a private key."""
-    text = decode_lenient(Path(ca_file).read_bytes()) if ca_file else ""
-    try:
-        return tuple(map(ssl.PEM_cert_to_DER_cert, _CERTIFICATE.findall(text)))
-    except ValueError:
-        hint = f"copy the certificate of the broker's CA, in PEM format, to {ca_file}"
-        raise ConfigError([f"broker.ca_file: {ca_file} has a damaged certificate"], hint=hint) from None
 
 
 def _temporary_permissions(host: str) -> Permissions:

@@ -4,7 +4,6 @@ import contextlib
 import importlib
 import os
 import secrets
-import ssl
 import sys
 import tempfile
 import time
@@ -16,7 +15,7 @@ import msgspec
 
 from fleettrio._util.files import locked
 from fleettrio._util.observe import failpoint
-from fleettrio._util.usertext import UnreadableText, decode_lenient, decode_text
+from fleettrio._util.usertext import decode_lenient
 from fleettrio._util.wallclock import WallClock
 from fleettrio.cli.admin.daemon import restart_daemon
 from fleettrio.cli.admin.lifecycle import stop_daemon
@@ -25,6 +24,7 @@ from fleettrio.cli.common.grants import TRUST_ADVICE, describe_member
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, note, print_json, warn
+from fleettrio.cli.fleet.login_files import LoginFiles, read_password_file
 from fleettrio.config.broker import LINK_CONNECT_LIMIT_S, BrokerSettings
 from fleettrio.config.editing import edit_toml, subtable
 from fleettrio.config.settings import Config, load_config
@@ -32,11 +32,10 @@ from fleettrio.config.store_support import require_store_support
 from fleettrio.core.inbound.trust import rights_over
 from fleettrio.core.notify.rights import describe_rights
 from fleettrio.deploy.broker.definitions import password_hash
-from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.joining import JoinProgress, begin_join, install_identity, read_progress, save_progress
 from fleettrio.identity.keys import HostKeyFile, public_key, read_host_key
-from fleettrio.identity.private_files import make_private_folder, read_secret, write_private
+from fleettrio.identity.private_files import make_private_folder
 from fleettrio.schema import Empty, Status
 from fleettrio.wire.enrolment import JoinRequest, JoinResponse
 from fleettrio.wire.invitation import MAX_PASTE, Invitation, JoinRefused, read_invitation
@@ -200,13 +199,6 @@ def _external_password(invitation: Invitation, password_file: str | None) -> str
     return str(click.prompt(f"Broker password for {invitation.user}", hide_input=True, err=True))
 
 
-def read_password_file(file: str) -> str:
-    try:
-        return decode_text(read_secret(Path(file).absolute())).rstrip("\r\n")
-    except UnreadableText as error:
-        raise ConfigError([f"{file}: {error}"]) from None
-
-
 def _enrol(
     config: Config,
     invitation: Invitation,
@@ -254,12 +246,9 @@ def _enrol(
 
 def _write_login(folder: Path, invitation: Invitation, user: str, password: str, socket: str) -> dict[str, Any]:
     """Write the password and the CA certificates to `folder`, and return the `[broker]` settings that use them."""
-    password_file, ca_file = folder / "broker.password", folder / "broker-ca.pem"
-    write_private(password_file, f"{password}\n".encode(), replace=True)
-    settings: dict[str, Any] = {"uris": invitation.uris, "user": user, "password_file": str(password_file)}
-    if invitation.ca:
-        write_private(ca_file, "".join(map(ssl.DER_cert_to_PEM_cert, invitation.ca)).encode(), replace=True)
-        settings["ca_file"] = str(ca_file)
+    files = LoginFiles(folder, password, invitation.ca)
+    files.write()
+    settings: dict[str, Any] = {"uris": invitation.uris, "user": user, **files.settings()}
     if socket:
         settings["socket"] = socket
     if invitation.allow_plaintext:

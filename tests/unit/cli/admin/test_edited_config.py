@@ -1,8 +1,10 @@
 """`init`, `config` and `host` with settings and lines as people write, save and paste them."""
 
 import textwrap
+from pathlib import Path
 
 import pytest
+import trustme
 
 from fleettrio.config.settings import load_config
 from fleettrio.daemon.broker.login import addresses
@@ -37,6 +39,48 @@ def test_init_moves_any_password_out_of_the_uri(cli, file, password):
 def test_init_refuses_an_unclear_uri_without_quoting_it(cli, file, uri):
     done = cli("init", "--broker", uri)
     assert (done.code, "s3cret" in done.err, file.exists()) == (2 if "\udce4" in uri else 3, False, False)
+
+
+@pytest.fixture
+def login_files(folder, monkeypatch):
+    """Work in a folder with the files `password`, `empty`, `key.pem` and `ca.pem`, and return the CA."""
+    authority = trustme.CA()
+    key = authority.private_key_pem.bytes()
+    contents = {"password": b"s3cret\n", "empty": b"\n", "key.pem": key, "ca.pem": key + authority.cert_pem.bytes()}
+    for name, data in contents.items():
+        write_private(folder / "given" / name, data, replace=False)
+    monkeypatch.chdir(folder / "given")
+    return authority
+
+
+def test_init_copies_the_password_and_only_the_certificates(cli, file, login_files):
+    done = cli("init", "--broker", "amqps://hub@mq/fleet", "--password-file", "password", "--ca-file", "ca.pem")
+    assert done.code == 0
+    for name in ("password", "ca.pem"):
+        Path(name).unlink()
+    settings = load_config().broker()
+    (address,) = addresses(settings)
+    assert (address.user, address.password) == ("hub", "s3cret")
+    assert Path(settings.ca_file).read_bytes() == login_files.cert_pem.bytes()
+    assert "s3cret" not in file.read_text() + done.text + done.err
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ("--password-file password", 2),
+        ("--ca-file ca.pem", 2),
+        ("--broker amqps://mq/fleet --password-file password", 3),
+        ("--broker amqps://hub@mq/fleet --password-file empty", 3),
+        ("--broker amqps://hub@mq/fleet --password-file missing", 3),
+        ("--broker amqps://hub@mq/fleet --password-file password --ca-file missing", 3),
+        ("--broker amqps://hub@mq/fleet --password-file password --ca-file key.pem", 3),
+        ("--broker amqp://hub@localhost/fleet --ca-file ca.pem", 3),
+    ],
+)
+def test_init_configures_no_broker_with_unusable_login_files(cli, file, login_files, options, code):
+    assert (cli("init", *options.split()).code, file.exists()) == (code, False)
+    assert not list(load_config().paths.keys_dir.glob("broker*"))
 
 
 def test_broker_permissions_does_not_print_a_possible_password(cli, file):
