@@ -33,6 +33,27 @@ groups:
             Run `fleettrio doctor` on the host for the cause, such as a refused login or a resource alarm.
           runbook: docs/how-to/troubleshooting.md#the-broker-is-unreachable
 
+      - alert: FleettrioBrokerTopologyBroken
+        expr: fleettrio_broker_topology_broken == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The broker lacks an exchange or queue that {{ $labels.instance }} cannot restore."
+          description: >-
+            Run `fleettrio doctor` on the host, which names it. An administrator restores the shared ones with
+            `fleettrio broker plan --apply --user admin`.
+          runbook: docs/operations.md#check-the-broker
+
+      - alert: FleettrioBrokerBacklog
+        expr: fleettrio_broker_waiting_messages > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages for {{ $labels.instance }} keep waiting at the broker."
+          description: >-
+            Run `fleettrio doctor` on the host, and look for a full inbox or disk, or a queue that it cannot read.
+          runbook: docs/how-to/troubleshooting.md#my-message-has-not-arrived
+
       - alert: FleettrioSshLinkStopped
         expr: fleettrio_ssh_link_state{state=~"needs-login|host-key|broken"} == 1
         for: 5m
@@ -83,6 +104,16 @@ groups:
           description: >-
             Run `fleettrio dlq list` on the host, fix the cause, and retry or drop them. Unverified ones were not
             signed by a trusted host, so find their publisher at the broker.
+          runbook: docs/operations.md#dead-letters
+
+      - alert: FleettrioDeadLettersUnreported
+        expr: fleettrio_dead_letters_stored{state="unreported"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees dead letters that no host has reported to their senders."
+          description: >-
+            Run `fleettrio doctor` on each host that has the report grant, and `fleettrio dlq list` to see them.
           runbook: docs/operations.md#dead-letters
 
       - alert: FleettrioRefusals
