@@ -13,10 +13,10 @@ from fleettrio.daemon.broker.login import tls_context, tls_fix
 from fleettrio.testing.certificates import make_certificates
 from tests.support import handshakes
 
-MANUAL = Path(__file__).parents[4] / "docs" / "how-to" / "broker.md"
+MANUAL = Path(__file__).parents[4] / "docs" / "how-to" / "deploy.md"
 
 
-def handshake(folder, name="broker.example"):
+def handshake(folder, name="hub.example"):
     handshakes.handshake(tls_context(str(folder / "ca.pem")), folder, name)
 
 
@@ -25,7 +25,7 @@ def passes_documented_check(folder):
     return subprocess.run(command.split(), cwd=folder, capture_output=True, check=False).returncode == 0
 
 
-def remedy(folder, name="broker.example"):
+def remedy(folder, name="hub.example"):
     with pytest.raises(ssl.SSLCertVerificationError) as failed:
         handshake(folder, name)
     return tls_fix(failed.value.verify_code)
@@ -51,7 +51,7 @@ def test_ca_without_key_usage_points_to_the_recipe(tmp_path):
 
 
 def test_wrong_name_and_unknown_ca_have_their_own_remedies(tmp_path):
-    make_certificates(tmp_path, "broker.example")
+    make_certificates(tmp_path, "hub.example")
     handshake(tmp_path)
     assert "subjectAltName" in remedy(tmp_path, "other.example")
     assert "subjectAltName" in remedy(tmp_path, "127.0.0.1")
@@ -61,7 +61,7 @@ def test_wrong_name_and_unknown_ca_have_their_own_remedies(tmp_path):
 
 def test_expired_certificate_must_be_renewed(tmp_path):
     authority = trustme.CA()
-    server = authority.issue_cert("broker.example", not_after=dt.datetime(2001, 1, 1, tzinfo=dt.UTC))
+    server = authority.issue_cert("hub.example", not_after=dt.datetime(2001, 1, 1, tzinfo=dt.UTC))
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     server.cert_chain_pems[0].write_to_path(tmp_path / "server.pem")
     server.private_key_pem.write_to_path(tmp_path / "server.key")
