@@ -17,6 +17,8 @@ from fleettrio.testing.hosts import clean_environment, end_process
 from tests.support.e2e.calls import attach, send, take_texts
 from tests.support.small_headline import small_headline
 
+pytestmark = pytest.mark.needs_rabbitmq("runs rabbitmqctl")
+
 PASSWORD = "s3cr/et#w0rd"
 FAILS = """\
 from fleettrio.bench.benchmarks import tasks

@@ -6,8 +6,10 @@ from fleettrio.bench.results import Row
 from fleettrio.cli.common.output import echo, print_table
 
 _HEADERS = ("fleettrio", "compared with", "ratio", "±", "goal", "status")
-_RATIO_LEGEND = "A ratio above 1 favours fleettrio, whatever the unit."
-_SPREAD_LEGEND = "± is half the interquartile range of the rounds."
+_LEGENDS = {
+    "ratio": "A ratio above 1 favours fleettrio, whatever the unit.",
+    "±": "± is half the interquartile range of the rounds.",
+}
 
 
 def print_rows(rows: Sequence[Row]) -> None:
@@ -34,7 +36,8 @@ def print_rows(rows: Sequence[Row]) -> None:
             echo(f"note: {note}", indent="      ")
         previous = notes
     print()
-    echo(f"{_RATIO_LEGEND} {_SPREAD_LEGEND}" if any(row.ratio for row in rows) else _SPREAD_LEGEND)
+    if legend := [_LEGENDS[_HEADERS[number]] for number in widths if _HEADERS[number] in _LEGENDS]:
+        echo(" ".join(legend))
 
 
 def print_goals(rows: Sequence[Row]) -> None:
