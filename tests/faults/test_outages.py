@@ -148,6 +148,8 @@ FAULTS: dict[str, tuple[Callable[[ProxiedFleet], None], Callable[[ProxiedFleet],
     "refused": (lambda net: net.proxy.refuse(), lambda net: net.proxy.forward()),
 }
 """Fault name → (function that injects it, function that clears it)."""
+FROZEN = pytest.param("frozen", marks=pytest.mark.needs_rabbitmq("freezes the node"))
+ALARM = pytest.param("alarm", marks=pytest.mark.needs_rabbitmq("raises a memory alarm"))
 
 
 @contextlib.contextmanager
@@ -176,7 +178,7 @@ def _lost_sessions(host: Host) -> int:
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("fault", ["black-holed", "frozen"])
+@pytest.mark.parametrize("fault", ["black-holed", FROZEN])
 def test_unresponsive_broker_leaves_outcome_unknown_until_late_confirm(net: ProxiedFleet, fault: str) -> None:
     written, later = [], []
     losses = _lost_sessions(net.alpha)
@@ -198,6 +200,7 @@ def test_unresponsive_broker_leaves_outcome_unknown_until_late_confirm(net: Prox
 
 
 @pytest.mark.release
+@pytest.mark.needs_rabbitmq("raises a memory alarm")
 def test_alarm_leaves_published_message_unknown_and_fails_later_sends(net: ProxiedFleet) -> None:
     written, later = [], []
     for number in range(ROUNDS):
@@ -237,7 +240,7 @@ def _send_into_alarm(net: ProxiedFleet, body: str) -> Outcome:
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("fault", ["black-holed", "frozen"])
+@pytest.mark.parametrize("fault", ["black-holed", FROZEN])
 def test_heartbeat_timeout_ends_the_session_but_not_the_daemon(net: ProxiedFleet, fault: str, report: Report) -> None:
     net.restart(HEARTBEAT_S)
     pid, losses = net.alpha.pid, _lost_sessions(net.alpha)
@@ -306,6 +309,7 @@ def test_without_a_broker_at_the_start_a_send_fails_and_is_not_queued(
 
 
 @pytest.mark.release
+@pytest.mark.needs_rabbitmq("kills the node")
 def test_hosts_reconnect_promptly_after_a_broker_restart(net: ProxiedFleet, report: Report) -> None:
     net.restart(port=net.broker.port)
     names = [f"agent-{number}" for number in range(INBOXES)]
@@ -337,7 +341,7 @@ def test_hosts_reconnect_promptly_after_a_broker_restart(net: ProxiedFleet, repo
 
 
 @pytest.mark.timing
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", ["black-holed", FROZEN, ALARM, "refused"])
 def test_during_an_outage_remote_sends_fail_in_time_and_local_sends_stay_fast(net, fault, report):
     usual_ms = net.local_ms()
     first, second = net.begin("first"), net.begin("second")

@@ -71,9 +71,10 @@ class ExternalBroker:
         self.import_definitions({"vhosts": [{"name": name}], **rights})
 
     def delete_vhost(self, name):
-        self._require_own_vhost(name)
-        self._delete("vhosts", name)
-        self._created["vhosts"].remove(name)
+        self._delete_own("vhosts", name)
+
+    def delete_user(self, name):
+        self._delete_own("users", name)
 
     def add_user(self, name, password, vhost, configure="", write="", read=""):
         rights = permission_definitions(vhost, {name: Permissions(configure, write, read)})
@@ -85,13 +86,13 @@ class ExternalBroker:
                 self._reserve(kind, row["name"])
         for kind in definitions.keys() - self._created.keys():
             for row in definitions[kind]:
-                self._require_own_vhost(row["vhost"])
+                self._require_created("vhosts", row["vhost"])
         if self.is_lavinmq:
             definitions = {**definitions, "permissions": list(map(_for_lavinmq, definitions.get("permissions", ())))}
         self._api.post("definitions", json=definitions).raise_for_status()
 
     def clear_policy(self, name, vhost):
-        self._require_own_vhost(vhost)
+        self._require_created("vhosts", vhost)
         self._delete("policies", vhost, name)
 
     def queue_names(self, vhost):
@@ -109,6 +110,11 @@ class ExternalBroker:
             while names:
                 self._delete(kind, names.pop())
 
+    def _delete_own(self, kind, name):
+        self._require_created(kind, name)
+        self._delete(kind, name)
+        self._created[kind].remove(name)
+
     def _reserve(self, kind, name):
         """Record a name before it is created, so that it is deleted even if the import fails halfway."""
         if name in self._created[kind]:
@@ -117,9 +123,9 @@ class ExternalBroker:
             raise NotOurs(f"{kind}/{name} already exists")
         self._created[kind].add(name)
 
-    def _require_own_vhost(self, name):
-        if name not in self._created["vhosts"]:
-            raise NotOurs(f"vhosts/{name} was not created by the tests")
+    def _require_created(self, kind, name):
+        if name not in self._created[kind]:
+            raise NotOurs(f"{kind}/{name} was not created by the tests")
 
     def _get(self, *names):
         return self._api.get(_path(*names)).raise_for_status().json()

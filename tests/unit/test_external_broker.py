@@ -31,6 +31,7 @@ def external(changes):
     [
         lambda broker: broker.add_vhost("theirs"),
         lambda broker: broker.delete_vhost("theirs"),
+        lambda broker: broker.delete_user("theirs"),
         lambda broker: broker.clear_policy("small", "theirs"),
         lambda broker: broker.import_definitions({"users": [{"name": "theirs"}]}),
         lambda broker: broker.import_definitions({"policies": [{"name": "small", "vhost": "theirs"}]}),

@@ -61,6 +61,9 @@ class BrokerNode(BrokerProcess):
             f"{_permissions(name, vhost, configure, write, read)}."
         )
 
+    def delete_user(self, name: str) -> None:
+        self.evaluate(f'rabbit_auth_backend_internal:delete_user({binary(name)}, <<"fleettrio">>).')
+
     def import_definitions(self, definitions: Mapping[str, Any]) -> None:
         """Import definitions in RabbitMQ's format, keeping existing objects."""
         text = binary(json.dumps(definitions))

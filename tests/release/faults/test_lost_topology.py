@@ -5,6 +5,7 @@ import pytest
 from fleettrio.core.model.topology import CONTROL, EXCHANGES, MSG, shared_queues
 from fleettrio.errors import TOPOLOGY_FIX
 from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.settling import settle
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import run_as_admin
 from tests.support.e2e.calls import attach, call, take_ids
@@ -40,12 +41,13 @@ def fleet(broker):
 def test_silent_host_receives_again_within_a_minute(fleet):
     alpha, beta = fleet["alpha"], fleet["beta"]
     token, since = attach(beta, "reader", seen_from=alpha), beta.status().broker_since
+    settle(fleet)  # a publish to a missing exchange would end the session
     for name in (MSG, CONTROL):
         delete_exchange(fleet, name)
     restore_exchanges(fleet)
     sent = wait_until(
         "a message finds its queue",
-        lambda: (message := send(alpha, "reader@beta")).reason != "unroutable" and message,
+        lambda: (message := send(alpha, "reader@beta")).state != "failed" and message,
         limit_s=60,
     )
     assert take_ids(beta, token) == [sent.msg_id]

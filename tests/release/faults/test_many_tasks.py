@@ -77,6 +77,7 @@ def pair_with_workers(broker: BrokerNode) -> Iterator[tuple[Pair, dict[str, Stan
         yield pair, {name: pair.add_worker(name) for name in WORKERS}
 
 
+@pytest.mark.needs_rabbitmq("kills the node")
 def test_every_task_has_an_outcome_and_none_is_injected_twice(
     pair_with_workers: tuple[Pair, dict[str, StandIn]], report: Callable[[str], None]
 ) -> None:

@@ -2,6 +2,8 @@
 
 import os
 
+import pytest
+
 from fleettrio.testing.regions import Region, RegionFleet
 from tests.support.e2e.calls import attach, send, take_ids, wait_ping, wait_state
 from tests.support.e2e.narrow_transit import assert_only_large_messages_fail, narrow_transit
@@ -9,6 +11,7 @@ from tests.support.e2e.narrow_transit import assert_only_large_messages_fail, na
 LIMIT = 50_000
 
 
+@pytest.mark.needs_rabbitmq("changes the node's max_message_size")
 def test_it_fails_and_does_not_block_the_messages_behind_it(broker):
     with broker.limited_to(LIMIT), RegionFleet(broker, Region("eu", ["alpha"]), Region("us", ["beta"], "eu")) as fleet:
         alpha, beta = fleet["alpha"], fleet["beta"]

@@ -35,7 +35,7 @@ def test_daemon_reconnects_after_each_drop(broker, monkeypatch):
     link = Link(broker.tls_port)
     monkeypatch.setattr(Fleet, "uri", lambda fleet: f"amqps://localhost:{link.proxy.port}/{fleet.vhost}")
     more = f'ca_file = "{broker.ca_file}"\n[timers]\nbeat_s = 0.5\n'
-    with link.proxy, Fleet(broker, "alpha", more=more) as fleet:
+    with link.proxy, Fleet(broker, "alpha", more=more, port=link.proxy.port) as fleet:
         alpha = fleet["alpha"]
         for number in range(DROPS):
             before = link.connections

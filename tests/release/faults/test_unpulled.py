@@ -56,6 +56,7 @@ def wait_for_witness(fleet: Fleet) -> None:
     run_as_admin(fleet, hold)
 
 
+@pytest.mark.needs_rabbitmq("changes the node's consumer timeout")
 def test_unpulled_replies_survive_consumer_timeout_and_crash_in_order(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     lead, worker = attach(alpha, "lead"), attach(beta, "worker", takes="pull")

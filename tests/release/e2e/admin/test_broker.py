@@ -52,7 +52,7 @@ def site(broker: BrokerNode) -> Iterator[Site]:
         finally:
             host.kill()
             broker.delete_vhost(vhost)
-            broker.evaluate('rabbit_auth_backend_internal:delete_user(<<"beta">>, <<"tests">>).')
+            broker.delete_user("beta")
 
 
 def _resource_states(site: Site, *options: str) -> dict[str, str]:
@@ -74,6 +74,7 @@ def test_plan_lists_queues_bindings_and_arguments_without_broker_access(site: Si
     assert max(map(len, site.host.ok("broker", "plan").text.splitlines())) <= 80
 
 
+@pytest.mark.needs_rabbitmq("runs rabbitmqctl")
 def test_printed_policies_set_the_default_limits(site: Site) -> None:
     for line in site.host.ok("broker", "plan", "--policy").text.splitlines():
         site.broker.rabbitmqctl(*shlex.split(line)[1:])
@@ -95,6 +96,7 @@ def test_check_reports_missing_resources_and_apply_is_idempotent(site: Site) -> 
     assert "fleettrio up" in site.host.cli("broker", "check", *site.admin).text
 
 
+@pytest.mark.needs_rabbitmq("runs rabbitmqctl")
 def test_printed_permissions_run_a_gateway_and_allow_nothing_more(site: Site) -> None:
     foreign_inbox, _ = inbox_queue(HostId("gamma"), InboxQueue(Gid("00000000-0000-8000-8000-000000000009")))
     site.host.ok("broker", "plan", "--apply", *site.admin)
@@ -149,6 +151,7 @@ def test_reporter_without_dead_letter_permission_is_flagged_until_granted(site: 
         site.host.stop()
 
 
+@pytest.mark.needs_rabbitmq("only RabbitMQ's text names the argument that differs")
 def test_check_reports_mismatched_queue_arguments_and_exchange_type(site: Site) -> None:
     site.broker.add_vhost("mismatched")
     try:

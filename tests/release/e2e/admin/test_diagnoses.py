@@ -111,9 +111,10 @@ FAULTS = {
 
 
 LASTING = {"no permissions", "emptied store", "store in use"}
+MARKS = {"plain to the TLS port": pytest.mark.needs_rabbitmq("LavinMQ sends no TLS alert")}
 
 
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", [pytest.param(fault, marks=MARKS.get(fault, ())) for fault in FAULTS])
 def test_fault_gets_its_own_diagnosis(fault: str, request) -> None:
     fleet = request.getfixturevalue("fleet" if fault in LASTING else "shared_fleet")
     host, (induce, reason, remedy) = fleet["alpha"], FAULTS[fault]

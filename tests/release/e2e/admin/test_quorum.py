@@ -13,6 +13,8 @@ from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.broker_admin import delete_queue, message_count, queue_exists, replace_queue
 from tests.support.e2e.calls import attach, wait_state
 
+pytestmark = pytest.mark.needs_rabbitmq("uses quorum queues")
+
 
 @pytest.fixture
 def fleet(broker):

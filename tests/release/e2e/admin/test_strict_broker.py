@@ -6,6 +6,8 @@ from fleettrio.core.model.topology import permissions_of
 from fleettrio.testing.fleet import Fleet
 from tests.support.strict_broker import RULES, strict_proxy
 
+pytestmark = pytest.mark.needs_rabbitmq("imitates RabbitMQ 4.2.6 with the refusals of an earlier RabbitMQ")
+
 
 def rights_of(user):
     host = user.rpartition("-")[2]
