@@ -19,13 +19,13 @@ from fleettrio.testing.waiting import BOUND_S, wait_until
 SESSION = "session.scope"
 _MANAGER = "user@0.service"
 _COMMAND = hosts.COMMAND
-_ENTER = 'echo $$ > "$0/cgroup.procs" && exec "$@"'
+ENTER = 'echo $$ > "$0/cgroup.procs" && exec "$@"'
 # The test's control group becomes the root of the namespace, so the manager cannot reach any other.
 _NAMESPACE = f"""
 mount -t cgroup2 none /sys/fs/cgroup; mount -t tmpfs none /run; mkdir -p /run/systemd/system
 echo $$ > /sys/fs/cgroup/{SESSION}/cgroup.procs; echo ready; read -r _
 """
-_LOGINCTL = """#!/bin/sh
+LOGINCTL = """#!/bin/sh
 cd "$(dirname "$0")/.."
 case "$*" in
   *enable-linger*) if [ -e refuses-lingering ]; then echo "Could not enable linger: Access denied" >&2; exit 1; fi
@@ -43,7 +43,7 @@ class UserSystemd:
         self.units = home / ".config" / "systemd" / "user"
         self.lingering, self.refuses_lingering = runtime / "lingering", runtime / "refuses-lingering"
         (runtime / "bin").mkdir()
-        self.program("loginctl", _LOGINCTL)
+        self.program("loginctl", LOGINCTL)
         self.env = {
             "HOME": str(home),
             "PATH": f"{runtime}/bin:{os.environ['PATH']}",
@@ -61,15 +61,15 @@ class UserSystemd:
 
     def open(self):
         (self._cgroup / SESSION).mkdir()
-        command = ["sh", "-c", _ENTER, self._cgroup, "unshare", "--mount", "--cgroup", "sh", "-ec", _NAMESPACE]
+        command = ["sh", "-c", ENTER, self._cgroup, "unshare", "--mount", "--cgroup", "sh", "-ec", _NAMESPACE]
         self._namespace = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self._namespace.stdout.readline(), "cannot create mount and cgroup namespaces, as in a plain container"
 
     def close(self):
-        self._kill(self._cgroup)
+        kill_cgroup(self._cgroup)
         if self._namespace:
             self._namespace.communicate()
-        _remove(self._cgroup)
+        remove_cgroup(self._cgroup)
 
     def boot(self):
         """Start the manager, and with it the enabled units."""
@@ -99,8 +99,8 @@ class UserSystemd:
         if self._manager:
             self._manager.kill()
             self._manager.wait()
-            self._kill(self._cgroup / _MANAGER)
-            _remove(self._cgroup / _MANAGER)
+            kill_cgroup(self._cgroup / _MANAGER)
+            remove_cgroup(self._cgroup / _MANAGER)
             shutil.rmtree(self.runtime / "systemd", ignore_errors=True)
         self._manager = None
 
@@ -122,19 +122,9 @@ class UserSystemd:
         shutil.rmtree(self.home)
         self.home.mkdir(mode=0o700)
 
-    def _kill(self, cgroup):
-        def is_empty():
-            for group, _, _ in os.walk(cgroup):
-                with contextlib.suppress(OSError):
-                    for pid in Path(group, "cgroup.procs").read_text().split():
-                        os.kill(int(pid), signal.SIGKILL)
-            return "populated 0" in (cgroup / "cgroup.events").read_text()
-
-        wait_until("every process has ended", is_empty)
-
     def _in_group(self, name):
         enter = ("nsenter", f"--target={self._namespace.pid}", "--mount", "--cgroup", "--wd=.")
-        return ("sh", "-c", _ENTER, str(self._cgroup / name), *enter)
+        return ("sh", "-c", ENTER, str(self._cgroup / name), *enter)
 
     @property
     def in_session(self):
@@ -167,7 +157,24 @@ def commands_run(prefix):
     return mock.patch.object(hosts, "COMMAND", (*prefix, *_COMMAND))
 
 
-def _remove(cgroup):
+def new_cgroup():
+    mounts = subprocess.run(["findmnt", "-nt", "cgroup2", "-o", "TARGET"], capture_output=True, text=True, check=False)
+    assert mounts.stdout, "this test needs a writable cgroup2 file system"
+    return Path(tempfile.mkdtemp(prefix="fleettrio-test-", dir=mounts.stdout.splitlines()[0]))
+
+
+def kill_cgroup(cgroup):
+    def is_empty():
+        for group, _, _ in os.walk(cgroup):
+            with contextlib.suppress(OSError):
+                for pid in Path(group, "cgroup.procs").read_text().split():
+                    os.kill(int(pid), signal.SIGKILL)
+        return "populated 0" in (cgroup / "cgroup.events").read_text()
+
+    wait_until("every process has ended", is_empty)
+
+
+def remove_cgroup(cgroup):
     for group, _, _ in os.walk(cgroup, topdown=False):
         os.rmdir(group)
 
@@ -175,10 +182,8 @@ def _remove(cgroup):
 @contextlib.contextmanager
 def user_systemd(home: Path):
     """Run a manager. Meanwhile every `Host` starts its commands in the login session."""
-    mounts = subprocess.run(["findmnt", "-nt", "cgroup2", "-o", "TARGET"], capture_output=True, text=True, check=False)
-    assert mounts.stdout, "this test needs a writable cgroup2 file system"
     with tempfile.TemporaryDirectory(prefix="ft-", dir="/tmp") as runtime:
-        cgroup = Path(tempfile.mkdtemp(prefix="fleettrio-test-", dir=mounts.stdout.splitlines()[0]))
+        cgroup = new_cgroup()
         manager = UserSystemd(home, Path(runtime), cgroup)
         try:
             manager.open()

@@ -6,14 +6,18 @@ with network("laptop", "box") as net:
     laptop.ok("connect", "box")
 """
 
+import io
 import os
 import shlex
 import shutil
 import sys
+import tarfile
 from pathlib import Path
 
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import HostTrouble, wait_until
+from tests.architecture.sources import ROOT
+from tests.compat.releases import BUILD_FILES
 from tests.e2e.network import IS_ROOT, USER, Node, login_variables, network
 from tests.support.plugins.forks import IS_ENABLED
 from tests.support.processes import signal_each
@@ -24,6 +28,7 @@ __all__ = (
     "RABBITMQ",
     "STATE",
     "SshMachine",
+    "add_clone",
     "add_machine",
     "allow_login",
     "drop_logins",
@@ -112,6 +117,18 @@ def add_machine(net, name, *, installed=True, forks=False, hide=(), shell="/bin/
         machine.write(".fleettrio/bin/fleettrio", f"#!/bin/sh\n{launcher(forks=forks)}", 0o700)
     start_sshd(machine, sshd)
     return machine
+
+
+def add_clone(machine):
+    """Give the machine what a clone of this repository needs for a build."""
+
+    def tracked(member):
+        return None if member.name.endswith(("__pycache__", ".egg-info", ".so", "_fast.c")) else member
+
+    with tarfile.open(fileobj=(data := io.BytesIO()), mode="w") as tar:
+        for each in ("src", *BUILD_FILES):
+            tar.add(ROOT / each, f"clone/{each}", filter=tracked)
+    machine.sh("tar -xf -", data.getvalue())
 
 
 def start_sshd(node, settings=""):

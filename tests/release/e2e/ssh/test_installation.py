@@ -4,22 +4,20 @@ The laptop's own fleettrio is installed from a clone with the README's commands 
 """
 
 import glob
-import io
 import os
 import shlex
 import sys
-import tarfile
 from pathlib import Path
 
 import pytest
 
 from fleettrio.testing.waiting import wait_until
-from tests.compat.releases import BUILD_FILES, OUTDATED, installed
+from tests.compat.releases import OUTDATED, installed
 from tests.e2e.network import IS_ROOT, UID, USER
 from tests.support.mirror import mirror_variables
 from tests.support.processes import signal_each
 from tests.support.ssh.agents import answer, attach_worker, daemon_pid, sees
-from tests.support.ssh.network import COMPILER, STATE, add_machine, allow_login, network
+from tests.support.ssh.network import COMPILER, STATE, add_clone, add_machine, allow_login, network
 
 ROOT = Path(__file__).parents[4]
 DATA = ".local/share/fleettrio"
@@ -89,18 +87,6 @@ def fail_on_a_full_disk(laptop, box):
     assert box.sh(f"ls {DATA}; ls .local").text.split() == ["builds.lock", "share"]
     assert laptop.json("connect")["links"] == []
     box.as_root(f"cp -a {folder}/builds.lock {box.home}; umount {folder}; mv {box.home}/builds.lock {folder}")
-
-
-def add_clone(machine):
-    """Give the machine what a clone of this repository needs for a build."""
-
-    def tracked(member):
-        return None if member.name.endswith(("__pycache__", ".egg-info", ".so", "_fast.c")) else member
-
-    with tarfile.open(fileobj=(data := io.BytesIO()), mode="w") as tar:
-        for each in ("src", *BUILD_FILES):
-            tar.add(ROOT / each, f"clone/{each}", filter=tracked)
-    machine.sh("tar -xf -", data.getvalue())
 
 
 def build(machine):
