@@ -31,7 +31,7 @@ class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BrokerSection(msgspec.Struct, frozen=True):
-    """`[broker]`: the fleet's RabbitMQ broker. Without it, the daemon runs standalone."""
+    """`[broker]`: the fleet's LavinMQ or RabbitMQ broker. Without it, the daemon runs standalone."""
 
     uris: tuple[str, ...] = ()
     """Broker URIs such as `amqps://host:5671/vhost`. They are tried in turn, starting with the last that worked."""
