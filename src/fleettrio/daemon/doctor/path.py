@@ -13,6 +13,7 @@ from fleettrio.schema import Check
 from fleettrio.wire.kinds import Kind
 
 LIMIT_S = 10.0
+_ROUND_LIMIT_S = 5.0
 _NAME = "message path"
 _LOG_FIX = "run `fleettrio doctor` again; if it still fails, see `fleettrio logs` and the broker's log"
 
@@ -25,10 +26,11 @@ async def path_checks(executor: Executor) -> list[Check]:
     me = gateway.settings.me
     if not (gateway.fleet.trusts(me.host) and gateway.fleet.allows(me.host, Kind.CHUNK)):
         return []
-    with trio.move_on_after(LIMIT_S):
+    with trio.move_on_after(_ROUND_LIMIT_S):  # many agents and a distant broker can take longer
         await session.survey.refresh()
-        if session.survey.problem:
-            return []
+    if session.survey.problem:
+        return []
+    with trio.move_on_after(LIMIT_S):
         try:
             return [await _test(executor)]
         except CallFailed as failed:
