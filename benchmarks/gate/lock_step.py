@@ -31,12 +31,15 @@ from fleettrio.testing.hosts import Host
 _STEP_LIMIT_S = 600.0
 _WAIT_LIMIT_MS = 10_000
 
+_UPKEEP_ON_REQUEST = {"FLEETTRIO_TIMERS_RESTORE_S": "86400"}
+"""Restoring the topology is a workload of its own, and must not fall within another."""
+
 
 class _Hosts(Fleet):
     """The configuration and keys of two hosts, whose daemons are started separately."""
 
     def __init__(self, folder: pathlib.Path, env: Mapping[str, str]) -> None:
-        super().__init__(None, "alpha", "beta", env={**REPEATABLE, **env}, folder=folder)
+        super().__init__(None, "alpha", "beta", env={**REPEATABLE, **_UPKEEP_ON_REQUEST, **env}, folder=folder)
         for host in self.hosts.values():
             host.configure("amqp://127.0.0.1/", host.name, "unused")  # `stepped_daemon` replaces the address
         self._join()

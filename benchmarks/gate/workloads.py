@@ -205,6 +205,13 @@ class _Agents:
         self.hosts.sleep(_LONGEST_BEAT_MS)
         return ["alpha", "beta"]
 
+    def upkeep(self) -> list[str]:
+        """Have beta restore its topology and count its queues, which `doctor` does before it sends a test message."""
+        checks = self.far.call("doctor", Empty())["checks"]
+        if not any(check["name"] == "message path" and check["ok"] for check in checks):
+            raise CountingFailed("the test message did not come back, so no whole round was counted")
+        return ["beta"]
+
     def check_receipt(self, sent: list[str]) -> None:
         shown = self.operator.call("show", Show(id=sent[-1]))["messages"]
         last = next(view for view in shown if view["msg_id"] == sent[-1])
@@ -240,6 +247,7 @@ WORKLOADS = {
     "default-task": _Workload(_Agents.default_task, 0, 1, 50, prepare=_Agents.start_default_worker),
     "call": _Workload(_Agents.call, 2, 24, 8, prepare=_Agents.start_idle_worker),
     "inboxes": _Workload(_Agents.inboxes, 1, 3, 50, prepare=_Agents.open_inboxes),
+    "upkeep": _Workload(_Agents.upkeep, 1, 1, 0, _Agents.check_online),  # last, so that those inboxes count
 }
 
 

@@ -112,7 +112,7 @@ def test_status_and_metrics_count_dead_letters_only_where_they_may_be_reported(f
     fleet.memory_broker.model.inject(Message(exchange=OPS, routing_key=REPORTED_KEY, body=b"letter"))
     for host in (alpha, beta):
         assert [check.ok for check in call(host, "doctor").checks if check.name == "message path"] == [True]
-    assert "0 messages at the broker for this host; 1 dead letter" in " ".join(alpha.ok("status").text.split())
+    assert "0 at the broker for this host; dead letters: 1" in " ".join(alpha.ok("status").text.split())
     assert (beta.status().waiting_at_broker, beta.status().dead_letters) == (0, None)
     metrics = call(alpha, "metrics").text
     assert 'fleettrio_dead_letters_stored{state="reported"} 1' in metrics

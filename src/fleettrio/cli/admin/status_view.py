@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from fleettrio._util.phrases import counted
 from fleettrio.cli.common.attention_view import fetch_attention, print_attention
 from fleettrio.cli.common.display import one_line
 from fleettrio.cli.common.fleet_view import (
@@ -47,11 +46,11 @@ def _at_broker(found: Status) -> list[tuple[str, str]]:
     """Return the field for what waits at the broker, if it has been counted."""
     if found.waiting_at_broker is None:
         return []
-    text = f"{counted(found.waiting_at_broker, 'message')} at the broker for this host"
+    text = f"{found.waiting_at_broker} at the broker for this host"
     if found.dead_letters is not None:
-        text += f"; {counted(found.dead_letters, 'dead letter')}"
+        text += f"; dead letters: {found.dead_letters}"
     if found.unreported_dead_letters:
-        text += f" and {found.unreported_dead_letters} not yet reported"
+        text += f", and {found.unreported_dead_letters} not yet reported"
     if found.dead_letters:
         text += " (fleettrio dlq list)"
     return [("waiting", text)]
