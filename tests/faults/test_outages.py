@@ -25,7 +25,7 @@ from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import wait_until
 from tests.faults.pair import ROUNDS
-from tests.support.e2e.calls import attach, view, wait_state
+from tests.support.e2e.calls import attach, call, view, wait_state
 
 SEND_LIMIT_S = 5.0
 """The limit in guarantee P6, for a machine that is not overloaded."""
@@ -259,32 +259,24 @@ def test_heartbeat_timeout_ends_the_session_but_not_the_daemon(net: ProxiedFleet
     reconnect_s = time.monotonic() - cleared
     assert net.alpha.is_up
     assert net.alpha.pid == pid
-    if fault == "black-holed":  # the broker also dropped the connection, and the data in transit with it
-        _assert_lost_in_transit(net, msg_id)
-    net.wait_consuming()
-    if view(net.alpha, msg_id).exit_code == 5:  # a thawed broker may or may not read the data before it disconnects
-        assert net.alpha.cli("send", "--retry", msg_id, body, token=net.operator).code == 0
     wait_state(net.alpha, msg_id, "held")
-    assert net.pull() == [body], "the message must arrive exactly once, with or without the retry"
+    assert net.pull() == [body], "the message must arrive exactly once, whether or not its first copy did"
     report(f"broker {fault}, heartbeat {HEARTBEAT_S} s: lost after {elapsed:.1f} s, reconnected in {reconnect_s:.1f} s")
     net.restart()  # the other tests need the long heartbeat interval
 
 
-def _assert_lost_in_transit(net: ProxiedFleet, msg_id: str) -> None:
-    net.wait_consuming()
-    assert view(net.alpha, msg_id).exit_code == 5, "the outcome must stay unknown while the message might still arrive"
-    assert net.pull() == []
-
-
 @pytest.mark.release
-def test_message_lost_in_transit_is_unknown_until_recalled(net: ProxiedFleet) -> None:
+def test_message_lost_in_transit_is_not_resent_once_it_is_cancelled(net: ProxiedFleet) -> None:
     sending = net.begin("never seen again")
     with outage(net, "black-holed"):
         msg_id = _expect_exit(sending.end(), 5)
-        net.proxy.cut()
+        net.proxy.refuse()
+        net.alpha.wait_broker("connecting")
+        lost = view(net.alpha, msg_id)
+        assert (lost.exit_code, "do not resend" in lost.sentence) == (5, True)
+        call(net.alpha, "cancel", net.operator, id=msg_id)
     net.alpha.wait_broker("connected")
-    _assert_lost_in_transit(net, msg_id)
-    net.alpha.ok("cancel", msg_id, token=net.operator)
+    net.wait_consuming()
     wait_state(net.alpha, msg_id, "recalled")
     assert net.pull() == []
 
