@@ -229,6 +229,10 @@ class Gateway:
         """Return whether this host consumes an inbox queue for `gid`."""
         return gid in self.roster.entities or gid == self.settings.me.gid
 
+    def paused_inboxes(self) -> list[InboxQueue]:
+        """Return the inboxes that are too full to be opened."""
+        return [queue_owner(entity) for entity in self.roster.entities.values() if self.ledger.is_paused(entity.gid)]
+
     def files_in_use(self) -> set[tuple[HostId, Content]]:
         """Return the files that open messages list, each with the host that it came from."""
         me = self.settings.me.host

@@ -3,6 +3,7 @@
 import pytest
 
 from fleettrio.core.model.actions import PauseInbox
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.topology import (
     CONTROL,
     DEAD_LETTERS,
@@ -15,6 +16,8 @@ from fleettrio.core.model.topology import (
 )
 from fleettrio.daemon.broker.connection import Refused
 from fleettrio.daemon.doctor import path
+from fleettrio.daemon.doctor.broker import topology_problems
+from fleettrio.daemon.fleet import dead_letters
 from fleettrio.errors import TOPOLOGY_FIX
 from tests.support.broker_model.broker import ModelBroker
 from tests.support.broker_model.message import Message
@@ -60,6 +63,30 @@ async def test_every_exchange_binding_and_unconsumed_queue_returns_in_the_same_s
         await until_stored(lambda: alpha.is_sent_state(msg_id, WORKER, "confirmed"), "the confirm")
         await beta.executor.session.survey.refresh()
         assert beta.executor.session.survey.waiting == 1
+
+
+async def test_new_session_binds_an_inbox_that_is_too_full_to_be_opened(tmp_path, memory):
+    async with two_hosts(tmp_path, memory, limits=InboxLimits(messages=2), deliver=False) as (alpha, beta):
+        for _ in range(2):
+            await alpha.send("worker@beta")
+        await until(beta.gateway.paused_inboxes, "the pause")
+        drop_bindings(memory.model, lambda queue, *_: queue == INBOX)
+        beta.executor.session.end("a test")
+        await until(lambda: (INBOX, MSG, WORKER) in memory.model.bindings, "the binding")
+        assert (len(memory.sessions), memory.model.queues[INBOX].consumers) == (6, [])
+
+
+async def test_reporter_says_that_the_queue_of_reported_letters_is_unbound(tmp_path, memory, monkeypatch):
+    monkeypatch.setattr(dead_letters, "RETRY_S", 0.01)
+    async with two_hosts(tmp_path, memory, reporters=["beta"]) as (_, beta):
+        survey = beta.executor.session.survey
+        drop_bindings(memory.model, lambda _, __, key: key == REPORTED_KEY)
+        memory.model.inject(Message(exchange=DLX, routing_key="", body=b"letter"))
+        memory.flush()
+        await until(lambda: survey.is_broken, "the problem")
+        assert [check.fix for check in topology_problems("broker", survey)] == [TOPOLOGY_FIX]
+        await survey.refresh()
+        await until(lambda: not survey.is_broken, "the move")
 
 
 async def test_removed_binding_and_deleted_queue_stay_away(tmp_path, memory):

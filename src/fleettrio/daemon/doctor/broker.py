@@ -4,8 +4,10 @@ from fleettrio.config.broker import BrokerSection
 from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.model.broker_software import LAVINMQ_SYNCS_FROM, BrokerSoftware
 from fleettrio.core.model.events import CloseCause
+from fleettrio.core.model.topology import OPS, REPORTED_DEAD_LETTERS
 from fleettrio.daemon.broker.login import password_warning
 from fleettrio.daemon.fleet.inboxes import lock_wait_s
+from fleettrio.daemon.runtime.broker_survey import BrokerSurvey
 from fleettrio.errors import MISMATCH_FIX, NODE_DOWN_FIX, PERMISSIONS_FIX, TOPOLOGY_FIX
 from fleettrio.schema import Check
 
@@ -53,6 +55,16 @@ def version_warnings(section: str, software: BrokerSoftware) -> list[Check]:
     detail = f"LavinMQ {software.version} confirms messages before they are on the disk, so a power cut can lose them"
     fix = f"upgrade the broker to LavinMQ {LAVINMQ_SYNCS_FROM} or later"
     return [Check(f"{section} version", True, detail, fix, "confirms-before-sync", warning=True)]
+
+
+def topology_problems(section: str, survey: BrokerSurvey) -> list[Check]:
+    """Return the failing check for what the broker of the config `section` lacks, if anything."""
+    if survey.problem:
+        return [Check(section, False, survey.problem, survey.fix, "topology-missing")]
+    if survey.is_report_queue_unbound:
+        detail = f"dead letters cannot be stored, because {REPORTED_DEAD_LETTERS} is not bound to {OPS}"
+        return [Check(section, False, detail, TOPOLOGY_FIX, "topology-missing")]
+    return []
 
 
 def link_problem(

@@ -21,7 +21,7 @@ from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.core.notify.rights import describe_rights
 from fleettrio.daemon.agents.deliver import program_problem
 from fleettrio.daemon.doctor.bridge import bridge_checks
-from fleettrio.daemon.doctor.broker import link_problem, queue_fix, version_warnings
+from fleettrio.daemon.doctor.broker import link_problem, queue_fix, topology_problems, version_warnings
 from fleettrio.daemon.doctor.environment import environment_problems
 from fleettrio.daemon.doctor.outages import outage_problems
 from fleettrio.daemon.doctor.restores import fleet_file_problems, replaced_key_problems
@@ -285,11 +285,7 @@ class Diagnostics:
 
     def _topology_problems(self) -> list[Check]:
         sessions = {"broker": self._executor.session, "coordinator": self._executor.coordinator}
-        return [
-            Check(name, False, ports.survey.problem, ports.survey.fix, "topology-missing")
-            for name, ports in sessions.items()
-            if ports and ports.survey.problem
-        ]
+        return [check for name, ports in sessions.items() if ports for check in topology_problems(name, ports.survey)]
 
     def _reporter_problems(self) -> list[Check]:
         """Check that this host can read the dead letters it should report.

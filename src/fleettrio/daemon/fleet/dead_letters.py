@@ -106,6 +106,8 @@ async def _process(letter: RawDelivery, broker: BrokerSession, realm: Realm, ver
     headers = forwarding_headers(letter, {"dead": f"{why} {realm.clock.now().wall} {realm.gateway.settings.me.host}"})
     event = RepublishRequested(NEW_CALL, OPS, REPORTED_KEY, True, 0, headers, letter.body)  # the queue has a TTL
     result = await realm.request(event, object)
+    if realm.session is not None:
+        realm.session.survey.is_report_queue_unbound = result == UNROUTABLE
     if result == PublishStatus.REJECTED:  # keeping it would block the letters behind it
         log.warning("dead letter discarded", reason=result, letter=why)
     elif result != CONFIRMED:

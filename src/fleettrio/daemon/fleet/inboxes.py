@@ -12,6 +12,7 @@ An inbox whose cluster node is down is `unavailable`. Retries never end: LavinMQ
 while a write to it is blocked.
 """
 
+import contextlib
 import math
 import random
 
@@ -39,9 +40,16 @@ CHUNK_PREFETCH = 32
 QUORUM_CREDIT = 32
 """The same in every session: a quorum queue reorders the requeued messages if a consumer takes only some of them."""
 
-Request = OpenInbox | PauseInbox | CloseInbox
-
 log = get_logger("inbox")
+
+
+class BindInbox(msgspec.Struct, frozen=True):
+    """Declare and bind an inbox that is paused, so that its messages can wait at the broker."""
+
+    owner: InboxQueue
+
+
+Request = OpenInbox | BindInbox | PauseInbox | CloseInbox
 
 
 class InboxRequests:
@@ -53,8 +61,7 @@ class InboxRequests:
         self.requests = [requests for _, requests in channels]
 
     def send_nowait(self, request: Request) -> None:
-        gid = request.gid if isinstance(request, PauseInbox) else request.owner.gid
-        self._shards[hash(gid) % CONCURRENCY].send_nowait(request)
+        self._shards[hash(_gid_of(request)) % CONCURRENCY].send_nowait(request)
 
 
 class _Locked(msgspec.Struct):
@@ -162,19 +169,33 @@ async def run_inboxes(
         request = None
         with trio.CancelScope(deadline=next_retry):
             request = await requests.receive()
-        if isinstance(request, OpenInbox):
-            locked.pop(request.owner.gid, None)
-            await open_one(request.owner)
-        elif isinstance(request, PauseInbox):
-            locked.pop(request.gid, None)
-            inboxes.consumer_stopped(inboxes.name_of(request.gid))
-            await broker.stop_consuming(inboxes.name_of(request.gid))
-        elif isinstance(request, CloseInbox):
-            locked.pop(request.owner.gid, None)
-            await _remove(request.owner, inboxes, broker, host, deliveries)
-        else:
+        if request is None:
             for entry in [e for e in locked.values() if e.retry_at <= trio.current_time()]:
                 await open_one(entry.owner)
+            continue
+        locked.pop(_gid_of(request), None)
+        if isinstance(request, OpenInbox):
+            await open_one(request.owner)
+        elif isinstance(request, CloseInbox):
+            await _remove(request.owner, inboxes, broker, host, deliveries)
+        else:
+            await _leave_unconsumed(request, inboxes, broker, host)
+
+
+def _gid_of(request: Request) -> Gid:
+    return request.gid if isinstance(request, PauseInbox) else request.owner.gid
+
+
+async def _leave_unconsumed(
+    request: BindInbox | PauseInbox, inboxes: Inboxes, broker: BrokerSession, host: HostId
+) -> None:
+    if isinstance(request, PauseInbox):
+        inboxes.consumer_stopped(inboxes.name_of(request.gid))
+        await broker.stop_consuming(inboxes.name_of(request.gid))
+        return
+    queue, bindings = inbox_queue(host, request.owner)
+    with contextlib.suppress(ConsumerLocked, QueueUnavailable, QueueMismatch):  # opening the inbox reports these
+        await broker.declare((), (queue,), bindings)
 
 
 def _log_recovery(queue: str, lock: _Locked | None) -> None:

@@ -47,7 +47,7 @@ from fleettrio.daemon.fleet.consume import Consumer, HeartbeatPacer
 from fleettrio.daemon.fleet.dead_letters import run_dead_letters
 from fleettrio.daemon.fleet.distribution import Distributor
 from fleettrio.daemon.fleet.heartbeat import run_heartbeat
-from fleettrio.daemon.fleet.inboxes import Inboxes, InboxRequests, run_inboxes
+from fleettrio.daemon.fleet.inboxes import BindInbox, Inboxes, InboxRequests, run_inboxes
 from fleettrio.daemon.fleet.lane_watch import run_lane_watch
 from fleettrio.daemon.fleet.publish import PublishQueue, report_confirms, run_confirms, run_publish
 from fleettrio.daemon.fleet.realm import CoordinatorRealm, Realm
@@ -180,7 +180,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                 await _consume_own(intake, session, lanes, owners)
                 await realm.handle(ev.SessionOpened(epoch, creation_time_in(lanes.control.cluster_name)))
                 await intake.start(run_dead_letters, lanes.data, realm, session.verifier)
-                _start_tasks(intake, session, lanes, ports)
+                _start_tasks(intake, session, lanes, ports, inbox_requests)
                 lane, why = lanes.data.io_path
                 log.info("session open", epoch=epoch, coordinator=session.is_coordinator, lane=lane, lane_why=why)
                 await session.stopping.wait()
@@ -197,7 +197,12 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
         await _report_closed(lanes, realm, closed)
 
 
-def _start_tasks(nursery: trio.Nursery, session: Session, lanes: Lanes, ports: SessionPorts) -> None:
+def _start_tasks(
+    nursery: trio.Nursery, session: Session, lanes: Lanes, ports: SessionPorts, inbox_requests: InboxRequests
+) -> None:
+    if not session.is_coordinator:
+        for owner in session.realm.gateway.paused_inboxes():
+            inbox_requests.send_nowait(BindInbox(owner))
     nursery.start_soon(run_upkeep, ports.survey, lanes, session.realm, session.restore_s)
     for task in (*session.tasks, *(session.distributor.tasks if session.distributor else ())):
         nursery.start_soon(task, lanes)

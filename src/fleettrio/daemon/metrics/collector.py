@@ -184,7 +184,7 @@ def _survey(survey: BrokerSurvey) -> _Metrics:
     yield Metric(
         "broker_topology_broken",
         "Whether the broker lacks an exchange, queue or binding that this host cannot restore.",
-        bool(survey.problem),
+        survey.is_broken,
     )
     if survey.waiting is not None:
         yield Metric("broker_waiting_messages", "Messages that wait at the broker for this host.", survey.waiting)

@@ -9,6 +9,8 @@ class BrokerSurvey:
     def __init__(self) -> None:
         self.problem, self.fix = "", ""
         """What this host needs at the broker and cannot restore by itself, and the remedy."""
+        self.is_report_queue_unbound = False
+        """Whether this host, as the reporter, found no queue for a reported dead letter. No round can test that."""
         self.waiting: int | None = None
         """The messages in this host's queues that the broker has not handed over."""
         self.unreported: int | None = None
@@ -16,6 +18,10 @@ class BrokerSurvey:
         """The dead letters that await a reporter, and those that are stored. None if this host may not count them."""
         self._requested = trio.Event()
         self._next_round_done = trio.Event()
+
+    @property
+    def is_broken(self) -> bool:
+        return bool(self.problem) or self.is_report_queue_unbound
 
     def request_round(self) -> None:
         self._requested.set()
