@@ -107,7 +107,7 @@ async def _process(letter: RawDelivery, broker: BrokerSession, realm: Realm, ver
     event = RepublishRequested(NEW_CALL, OPS, REPORTED_KEY, True, 0, headers, letter.body)  # the queue has a TTL
     result = await realm.request(event, object)
     if realm.session is not None:
-        realm.session.survey.is_report_queue_unbound = result == UNROUTABLE
+        realm.session.survey.note_move(is_unroutable=result == UNROUTABLE)
     if result == PublishStatus.REJECTED:  # keeping it would block the letters behind it
         log.warning("dead letter discarded", reason=result, letter=why)
     elif result != CONFIRMED:

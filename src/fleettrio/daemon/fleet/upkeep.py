@@ -46,7 +46,7 @@ def _note(survey: BrokerSurvey, error: RestoreError | None) -> None:
         log.error("topology broken", reason=problem)
     if survey.problem and not problem:
         log.info("topology restored")
-    survey.problem, survey.fix = problem, _fix_for(error) if error else ""
+    survey.note_problem(problem, _fix_for(error) if error else "")
 
 
 def _fix_for(error: RestoreError) -> str:
@@ -66,5 +66,4 @@ async def _count(survey: BrokerSurvey, broker: BrokerSession, realm: Realm) -> N
     own = await broker.ready_counts([control_queue(me.host)[0].name, *inboxes])
     is_reporter = REPORT in realm.fleet.grants(me.host)
     dead = await broker.ready_counts([DEAD_LETTERS, REPORTED_DEAD_LETTERS] if is_reporter else [])
-    survey.waiting = sum(own.values())
-    survey.unreported, survey.reported = dead.get(DEAD_LETTERS), dead.get(REPORTED_DEAD_LETTERS)
+    survey.note_counts(sum(own.values()), unreported=dead.get(DEAD_LETTERS), reported=dead.get(REPORTED_DEAD_LETTERS))

@@ -23,6 +23,16 @@ class BrokerSurvey:
     def is_broken(self) -> bool:
         return bool(self.problem) or self.is_report_queue_unbound
 
+    def note_problem(self, problem: str, fix: str) -> None:
+        self.problem, self.fix = problem, fix
+
+    def note_counts(self, waiting: int, *, unreported: int | None, reported: int | None) -> None:
+        self.waiting, self.unreported, self.reported = waiting, unreported, reported
+
+    def note_move(self, *, is_unroutable: bool) -> None:
+        """Record the result of moving a reported dead letter to its queue."""
+        self.is_report_queue_unbound = is_unroutable
+
     def request_round(self) -> None:
         self._requested.set()
 
