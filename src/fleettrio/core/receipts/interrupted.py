@@ -2,7 +2,7 @@
 
 Rules:
 1. Such a message is `outcome-unknown`, whether it was unconfirmed or still waited in its lane.
-2. The next session sends these messages before any new one, in their order. Recipients drop the duplicates.
+2. The next session sends these messages as it opens, in their order. Recipients drop the duplicates.
 3. A message that has expired, was cancelled or has any other state by then, such as `failed`, is not sent.
 4. A message is written to the broker twice at most, because it may be what ends the sessions.
 5. This lasts only as long as the process. If that is stopping, a message that was never written fails.

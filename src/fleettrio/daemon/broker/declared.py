@@ -49,7 +49,7 @@ class DeclaredTopology:
     async def restore(self, setup: TopologyChannel) -> RestoreError | None:
         """See `BrokerSession.restore_topology`."""
         errors: list[RestoreError] = []
-        missing = set()
+        missing: set[str] = set()
         for exchange in list(self._exchanges.values()):
             try:
                 is_hidden = await setup.declare([exchange], (), ())
@@ -79,5 +79,10 @@ class DeclaredTopology:
         for binding in list(bindings):
             if binding.exchange in missing_exchanges:
                 continue
-            if not await setup.bind(binding):
+            try:
+                is_permitted = await setup.bind(binding)
+            except TopologyMissing:
+                missing_exchanges.add(binding.exchange)
+                raise
+            if not is_permitted:
                 del bindings[binding]

@@ -48,7 +48,7 @@ async def _test(executor: Executor) -> Check:
     await executor.wait_until(lambda: executor.gateway.path_tests.has_arrived(trace_id))
     took_ms = (trio.current_time() - started) * 1000
     result = await executor.request(PathTestRequested(NEW_CALL, DLX, executor.new_trace_id()), object)
-    if result == PublishStatus.UNROUTABLE:  # only an administrator may bind the dead-letter queue
+    if result != PublishStatus.CONFIRMED:  # a restricted login can neither see nor restore this binding
         return _refused(DLX, result)
     return Check(_NAME, True, f"a test message came back through the broker in {took_ms:.0f} ms")
 
@@ -56,4 +56,4 @@ async def _test(executor: Executor) -> Check:
 def _refused(exchange: str, result: object) -> Check:
     if result == PublishStatus.UNROUTABLE:
         return Check(_NAME, False, f"a test message to {exchange} reached no queue", TOPOLOGY_FIX, "unroutable")
-    return Check(_NAME, False, f"the broker did not take a test message ({result})", _LOG_FIX, str(result))
+    return Check(_NAME, False, f"a test message to {exchange} was not confirmed ({result})", _LOG_FIX, str(result))
