@@ -118,7 +118,7 @@ class TaskTracker:
     def _restore(self, task: Task) -> None:
         row = task.row
         agent = self._turns[row.gid]
-        agent.restore_work(task.pending.work, is_in_turn=not task.pending.is_between_turns)
+        agent.restore_work(task.pending.work, row.turn_id, is_in_turn=not task.pending.is_between_turns)
         if task.pending.is_between_turns or task.pending.carrier or task.progress:
             task.hop = HopContext(row.depth, row.trace_id)
         if task.pending.is_between_turns:

@@ -98,11 +98,14 @@ class AgentTurn(msgspec.Struct):
         elif self.running and not self.has_hooks and self.roster.entities[self.gid].transport in COMMAND_TRANSPORTS:
             self._begin(row.at).messages[row.msg_id] = row
 
-    def restore_work(self, ids: Iterable[str], *, is_in_turn: bool) -> None:
-        """Restore a task's work. That of a running task began in its turn, unless an earlier turn has stored it."""
+    def restore_work(self, ids: Iterable[str], turn: str, *, is_in_turn: bool) -> None:
+        """Restore a task's work. That of a running task began in its `turn`, unless an earlier turn has stored it.
+
+        A task whose answer is withheld stores no turn, and a turn that no host leads stores no owner.
+        """
         earlier = self.roster.entities[self.gid].background
         for work in ids:
-            began = self.owner.turn if is_in_turn and work not in earlier else ""
+            began = (turn or self.owner.turn) if is_in_turn and work not in earlier else ""
             self.work[work] = began or self.work.get(work)
 
     @property

@@ -175,6 +175,23 @@ def test_after_a_restart_a_joining_task_waits_for_the_work_of_its_turn_alone(is_
     assert alpha.sent(joined).answer == ("" if is_own_turn else "auto")
 
 
+def test_after_a_restart_a_joining_task_waits_for_the_work_of_a_turn_that_no_host_leads():
+    world, _, beta = pair()
+    worker, tasks = Model(world, beta, "worker"), []
+    worker.run(ev.AgentSeen(worker.gid, "working", True), ev.TurnSeen(worker.gid, "own"))
+    for is_first in (True, False):
+        tasks.append(beta.send("worker", when="now"))
+        worker.run(ev.AgentReserved(worker.gid, tasks[-1], is_busy=True))
+        worker.run(ev.Injected(worker.gid, tasks[-1], "submitted", "tmux"))
+        worker.run(ev.HookDeliveryObserved(worker.gid, (tasks[-1],), "own"))
+        if is_first:
+            worker.run(ev.WorkStarted(worker.gid, "a", "command", "own"))
+    beta.start()
+    beta.open()
+    worker.run(ev.TurnSeen(worker.gid, "own"), ev.WorkStarted(worker.gid, "a", "command", "own"))
+    assert [[*beta.gateway.tasks.get(worker.gid, task).pending.work] for task in tasks] == [["a"], ["a"]]
+
+
 @pytest.mark.parametrize("restarts_in_turn", [False, True])
 def test_after_a_restart_the_work_of_a_later_turn_holds_no_other_task(restarts_in_turn):
     world, alpha, beta = pair()
