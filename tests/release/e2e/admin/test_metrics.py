@@ -36,6 +36,9 @@ OPTIONAL = {
     part: {name for name in REFERENCE if name.startswith(f"fleettrio_{part}_") and not name.endswith("_total")}
     for part in ("bridge", "relay", "ssh")
 }
+OPTIONAL["broker"] = {
+    f"fleettrio_{name}" for name in ("broker_topology_broken", "broker_waiting_messages", "dead_letters_stored")
+}
 
 
 def get(address, path):
@@ -76,10 +79,10 @@ def prometheus(folder, address, targets):
 
 
 def assert_documented(metrics, *, without):
-    """Assert that promtool accepts a scrape, and that it matches the reference except for an optional part."""
+    """Assert that promtool accepts a scrape, and that it matches the reference except for optional parts."""
     promtool("check", "metrics", given=metrics.text)
     found = metrics.labels()
-    assert found.keys() == REFERENCE.keys() - OPTIONAL[without] - OPTIONAL["ssh"]
+    assert found.keys() == REFERENCE.keys() - {name for part in (*without, "ssh") for name in OPTIONAL[part]}
     for name, reasons in re.findall(r'fleettrio_(\w+)\{\s*reason[=!~]+"(.+?)"', ALERTS.read_text()):
         assert all(metrics(name, reason=reason) >= 0 for reason in reasons.split("|"))  # the rules' series exist
     assert {name: labels for name, labels in found.items() if labels and labels != REFERENCE[name]} == {}
@@ -187,7 +190,7 @@ def test_bridge_backlog():
         wait_until("the messages", lambda: Exposition.of(near)("bridge_backlog_parcels", peer="far") >= 3)
         metrics = Exposition.of(near)
         assert metrics("bridge_courier_connected") == 0
-        assert_documented(metrics, without="relay")
+        assert_documented(metrics, without=["relay", "broker"])
         carry_files(near, far)
         wait_until("no backlog", lambda: Exposition.of(near)("bridge_backlog_parcels", peer="far") == 0)
 
@@ -202,7 +205,7 @@ def test_relay_backlog(broker):
 
         wait_until("a counted backlog", lambda: fleet.status("eu").backlogs)
         wait_until("the link is up", lambda: state() == (1, 0))
-        assert_documented(Exposition.of(relay), without="bridge")
+        assert_documented(Exposition.of(relay), without=["bridge"])
         fleet.proxy("eu", "world").refuse()
         wait_until("the link is down", lambda: state() == (0, 0))
         for number in range(3):
