@@ -62,9 +62,8 @@ TOUR: tuple[Story, ...] = (planned, replied, beta_killed)
 
 def print_next_steps(narrator: Narrator) -> None:
     install = "" if shutil.which("fleettrio") else "install fleettrio (`uv tool install .`), and "
-    narrator.title(f"For real agents, {install}run these in your project:")
+    narrator.title(f"For real agents, {install}run this in your project, and later `fleettrio review`:")
     narrator.say("fleettrio run plan.md --check 'make test'   # after `fleettrio connect box`, add --on box")
-    narrator.say("fleettrio review")
 
 
 def _finished_run(host: Host) -> RunView | None:
