@@ -24,6 +24,7 @@ Invariants:
 9. While a write is in flight, a hook takes nothing from another host, which could reach the agent before it.
 10. The first host's messages lead (`core.tasks.ownership`) if the hook runs at the end of a turn, or wakes the agent.
     The agent only seems idle if its hooks are late, so a wake-up leads no turn behind another host's unseen message.
+    Nor does a reply or a notice put its host ahead of another host's message that comes next.
 """
 
 import functools
@@ -38,7 +39,7 @@ from fleettrio.core.inbound.gate import End, Gate, Hold, NeedsDriftCheck
 from fleettrio.core.inbound.pull import LEASE_S
 from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.inbound.selection import Selector
-from fleettrio.core.inbound.shared_turn import SharedTurn
+from fleettrio.core.inbound.shared_turn import SharedTurn, is_own_concern
 from fleettrio.core.model.actions import Action, RecordInbox, Resolve
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, Offered
 from fleettrio.core.model.events import HookDeliveryObserved
@@ -47,7 +48,7 @@ from fleettrio.core.model.requests import CallEnded, HookDeliveryRequested
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.ids import Gid, Now, Seconds
+from fleettrio.ids import Gid, HostId, Now, Seconds
 
 CONFIRM_TIMEOUT_S = 10.0
 MAX_LATE_POLLS = 256
@@ -198,15 +199,22 @@ class HookDelivery:
         eligible = ((row, decision) for row, decision in decisions if not isinstance(decision, End | Hold))
         return [row for row, decision in islice(eligible, call.max_messages) if isinstance(decision, NeedsDriftCheck)]
 
+    def _leader(self, call: HookDeliveryCall, rows: list[InboxRow]) -> HostId | None:
+        """Return the host whose messages among `rows` lead the next turn, if any (invariant 10)."""
+        first = rows[0].from_host
+        first_own = next((row.from_host for row in rows if is_own_concern(row)), first)
+        if first_own != first:
+            return None
+        if call.ends_turn:
+            return first
+        if call.via == REWAKE and self._callbacks.unseen_hosts(call.gid) <= {first}:
+            return first
+        return None
+
     def _deliver(self, call: HookDeliveryCall, rows: list[InboxRow], now: Now) -> list[Action]:
         is_working = self._roster.entities[call.gid].status == "working"
         self._on_delivered(*rows)
-        first = rows[0].from_host
-        leader = (
-            first
-            if call.ends_turn or (call.via == REWAKE and self._callbacks.unseen_hosts(call.gid) <= {first})
-            else None
-        )
+        leader = self._leader(call, rows)
         taken = [
             self._ledger.dequeue(
                 row, now, InboxState.INJECTING, self._drift_checks.note(row), leads=row.from_host == leader

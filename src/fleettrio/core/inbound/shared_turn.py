@@ -20,6 +20,11 @@ def is_result(row: InboxRow) -> bool:
     return row.re is not None and row.when == "idle" and not row.wants_reply and row.kind in (Kind.REPLY, Kind.SEND)
 
 
+def is_own_concern(row: InboxRow) -> bool:
+    """Return whether a message would begin a turn for its own host. A reply or notice does for whoever had asked."""
+    return bool(row.wants_reply or not (row.kind == Kind.REPLY or row.re or row.subject))
+
+
 class SharedTurn:
     """The messages of one turn. Unless that turn `has_begun`, its first message decides which tasks it continues."""
 

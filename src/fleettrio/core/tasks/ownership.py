@@ -10,15 +10,15 @@ Rules:
 
 from collections.abc import Sequence
 
+from fleettrio.core.inbound.shared_turn import is_own_concern
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.tasks.open_tasks import Task
 from fleettrio.ids import HostId, MsgId
-from fleettrio.wire.kinds import Kind
 
 
 def claims_turn(row: InboxRow) -> bool:
-    """Return whether a message leads a turn for its own host. A reply or notice begins one for whoever had asked."""
-    return row.leads and (row.wants_reply or not (row.kind == Kind.REPLY or row.re or row.subject))
+    """Return whether a message leads a turn for its own host."""
+    return row.leads and is_own_concern(row)
 
 
 def owner_of(tasks: Sequence[Task], stored: HostId | None, first: MsgId | None = None) -> HostId | None:

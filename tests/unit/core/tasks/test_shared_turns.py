@@ -347,6 +347,20 @@ def test_a_wake_up_behind_another_hosts_unseen_message_leads_no_turn(sender):
     assert replies(host, task) == ([b"private"] if host is turn.desk else [])
 
 
+def test_a_reply_does_not_put_its_hosts_task_ahead_of_another_hosts():
+    turn = Turn("t1")
+    turn.beta.run(ev.AgentSeen(WORKER, "blocked", observed=True))
+    note = turn.beta.send("human@guest", sender="worker", wants_reply=False)
+    turn.world.settle()
+    reply = turn.guest.reply(note, "human")
+    turn.world.settle()
+    first, second = turn.send(turn.desk, "now"), turn.send(turn.guest, "now")
+    assert HookClient(turn.beta).fetch(ends_turn=True) == [reply, first, second]
+    turn.report(reply, first, second)
+    turn.end()
+    assert (replies(turn.guest, second), turn.guest.sent(second).detail) == ([], END_DETAILS["joined"])
+
+
 def test_the_transport_writes_nothing_if_a_hook_has_taken_a_message_since_its_check():
     turn = Turn("t1")
     turn.beta.run(ev.AgentSeen(WORKER, "idle", observed=True))
