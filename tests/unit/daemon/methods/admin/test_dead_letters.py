@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from fleettrio.daemon.methods.admin.dead_letters import FAILOVER_S, DeadLetterMethods
+from fleettrio.daemon.runtime.broker_survey import BrokerSurvey
 from fleettrio.daemon.socket.jsonrpc import CallError
 from fleettrio.errors import NO_BROKER, SessionLost
 from fleettrio.schema.dead_letters import DropLetters
@@ -26,7 +27,7 @@ class ScriptedHost:
 
     def _reconnect(self):
         tags = next(self._sessions, None)
-        self.session = None if tags is None else SimpleNamespace(broker=self, tags=iter(tags))
+        self.session = None if tags is None else SimpleNamespace(broker=self, tags=iter(tags), survey=BrokerSurvey())
 
     async def get(self, queue):
         tag = next(self.session.tags, None)
