@@ -116,7 +116,7 @@ async def test_burst_arrives_once_and_in_order_after_a_stall_has_lost_a_frame(tm
 
 
 async def test_lone_message_whose_frame_was_lost_needs_no_further_send(tmp_path, memory, monkeypatch):
-    monkeypatch.setattr(publisher, "NUDGE_AFTER_S", 1)
+    monkeypatch.setattr(publisher, "EMPTY_PUBLISH_AFTER_S", 1)
     async with two_hosts(tmp_path, memory) as (alpha, _):
         stalls = iter([True])
         memory.model.stalls = lambda message: message.exchange == MSG and next(stalls, False)

@@ -70,7 +70,7 @@ async def test_a_lost_notice_blocks_nothing(net, monkeypatch):
     monkeypatch.setattr(Wire, "rejects", lose_first_notice)
     net.wire("us", "world").max_bytes = LIMIT
     sent = await send_together(net, [TOO_LARGE, 0])
-    # The relay of eu cannot know what became of the first copy, so it reports no failure.
+    # The relay of eu cannot know the outcome of the first copy, so it reports no failure.
     assert await outcomes(net, sent) == [RECALLED, DRAINED]
     assert (net.count("us", "BATCH_MISSING"), net.count("eu", "FAILED")) == (1, 0)
 

@@ -359,7 +359,7 @@ class MemoryLink:
         on_results: ResultCallback | None = None,
         on_closed: Callable[[AmqpChannel, str], None] | None = None,
         on_cancelled: Callable[[], None] | None = None,
-        patience_s: float = 0.0,
+        min_timeout_s: float = 0.0,
     ) -> AmqpChannel:
         if self.is_closed:
             raise SessionLost(f"the {self._role} connection is closed")

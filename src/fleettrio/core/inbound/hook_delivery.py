@@ -39,7 +39,7 @@ from fleettrio.core.inbound.gate import End, Gate, Hold, NeedsDriftCheck
 from fleettrio.core.inbound.pull import LEASE_S
 from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.inbound.selection import Selector
-from fleettrio.core.inbound.shared_turn import SharedTurn, is_own_concern
+from fleettrio.core.inbound.shared_turn import SharedTurn, is_unsolicited
 from fleettrio.core.model.actions import Action, RecordInbox, Resolve
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, Offered
 from fleettrio.core.model.events import HookDeliveryObserved
@@ -202,8 +202,8 @@ class HookDelivery:
     def _leader(self, call: HookDeliveryCall, rows: list[InboxRow]) -> HostId | None:
         """Return the host whose messages among `rows` lead the next turn, if any (invariant 10)."""
         first = rows[0].from_host
-        first_own = next((row.from_host for row in rows if is_own_concern(row)), first)
-        if first_own != first:
+        first_unsolicited = next((row.from_host for row in rows if is_unsolicited(row)), first)
+        if first_unsolicited != first:
             return None
         if call.ends_turn:
             return first

@@ -20,7 +20,7 @@ def is_result(row: InboxRow) -> bool:
     return row.re is not None and row.when == "idle" and not row.wants_reply and row.kind in (Kind.REPLY, Kind.SEND)
 
 
-def is_own_concern(row: InboxRow) -> bool:
+def is_unsolicited(row: InboxRow) -> bool:
     """Return whether a message would begin a turn for its own host. A reply or notice does for whoever had asked."""
     return bool(row.wants_reply or not (row.kind == Kind.REPLY or row.re or row.subject))
 

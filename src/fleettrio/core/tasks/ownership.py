@@ -10,7 +10,7 @@ Rules:
 
 from collections.abc import Sequence
 
-from fleettrio.core.inbound.shared_turn import is_own_concern
+from fleettrio.core.inbound.shared_turn import is_unsolicited
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.tasks.open_tasks import Task
 from fleettrio.ids import HostId, MsgId
@@ -18,7 +18,7 @@ from fleettrio.ids import HostId, MsgId
 
 def claims_turn(row: InboxRow) -> bool:
     """Return whether a message leads a turn for its own host."""
-    return row.leads and is_own_concern(row)
+    return row.leads and is_unsolicited(row)
 
 
 def owner_of(tasks: Sequence[Task], stored: HostId | None, first: MsgId | None = None) -> HostId | None:

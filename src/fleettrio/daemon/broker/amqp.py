@@ -241,12 +241,12 @@ class _Link:
         setattr(self._connection, UNBLOCKED, aio_unblocked)
         self._connection.closing.add_done_callback(lambda closing: on_lost(_closed_error(self._role, closing)))
 
-    async def call[T](self, what: str, coroutine: Coroutine[Any, Any, T], patience_s: float = 0.0) -> T:
+    async def call[T](self, what: str, coroutine: Coroutine[Any, Any, T], min_timeout_s: float = 0.0) -> T:
         """Run `coroutine` on the asyncio loop, with the errors and shielding described in `AmqpChannel.call`."""
         try:
-            return await self._wait_for_reply(self.spawn(coroutine, self._calling), patience_s)
+            return await self._wait_for_reply(self.spawn(coroutine, self._calling), min_timeout_s)
         except trio.TooSlowError:
-            limit_s = max(self._call_limit_s, patience_s)
+            limit_s = max(self._call_limit_s, min_timeout_s)
             lost: SessionLost = CallTimedOut(f"{what}: the broker did not answer within {limit_s:g} s")
         except tuple(REFUSALS) as error:
             raise Refused(REFUSALS[type(error)], describe_error(error)) from error
@@ -264,10 +264,10 @@ class _Link:
         """Bound the duration of calls on a connection whose steady traffic would otherwise hide a hung one."""
         self._max_call_s = _MAX_CALL_LIMITS * self._call_limit_s
 
-    async def _wait_for_reply[T](self, call: asyncio.Task[T], patience_s: float) -> T:
+    async def _wait_for_reply[T](self, call: asyncio.Task[T], min_timeout_s: float) -> T:
         """Return the result of `call`.
 
-        Raises `trio.TooSlowError` after `call_limit_s` without progress, but not within `patience_s`.
+        Raises `trio.TooSlowError` after `call_limit_s` without progress, but not within `min_timeout_s`.
         """
         done, reader = trio.Event(), self.streams.reader
         assert reader is not None
@@ -277,7 +277,7 @@ class _Link:
             await done.wait()
         while not call.done():
             deadline = min(reader.last_progress + self._call_limit_s, started_at + self._max_call_s)
-            deadline = max(deadline, started_at + patience_s)
+            deadline = max(deadline, started_at + min_timeout_s)
             if deadline <= trio.current_time():
                 call.cancel()
                 raise trio.TooSlowError
@@ -291,13 +291,15 @@ class _Link:
         on_results: ResultCallback | None = None,
         on_closed: Callable[[AmqpChannel, str], None] | None = None,
         on_cancelled: Callable[[], None] | None = None,
-        patience_s: float = 0.0,
+        min_timeout_s: float = 0.0,
     ) -> AmqpChannel:
         if self.is_closed:
             raise SessionLost(f"the {self._role} connection is closed")
         opening = self._connection.channel(publisher_confirms=on_results is not None, on_return_raises=True)
-        opened = cast(Channel, await self.call(f"an AMQP channel of the {self._role} connection", opening, patience_s))
-        channel: AmqpChannel = StandardChannel(self, opened, next(self._serials), on_results, patience_s)
+        opened = cast(
+            Channel, await self.call(f"an AMQP channel of the {self._role} connection", opening, min_timeout_s)
+        )
+        channel: AmqpChannel = StandardChannel(self, opened, next(self._serials), on_results, min_timeout_s)
         if self._fast_path is not None and not self._fallback_reason:
             channel = fast = FastChannel(self._fast_path, channel, opened.number, self.epoch, on_results)
             opened.closing.add_done_callback(lambda closing: fast.on_closed(_close_reason(closing)))

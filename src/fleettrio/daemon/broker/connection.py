@@ -108,10 +108,10 @@ class Link(Protocol):
         on_results: ResultCallback | None = None,
         on_closed: Callable[[AmqpChannel, str], None] | None = None,
         on_cancelled: Callable[[], None] | None = None,
-        patience_s: float = 0.0,
+        min_timeout_s: float = 0.0,
     ) -> AmqpChannel:
         """Open an AMQP channel, with publisher confirms if `on_results` is given.
 
         `on_closed` is called with the channel and the reason when it closes, and `on_cancelled` when the broker cancels
-        its consumer. `patience_s` is the least time that its calls are given. Raises `SessionLost`.
+        its consumer. `min_timeout_s` is the least time that its calls are given. Raises `SessionLost`.
         """

@@ -63,8 +63,8 @@ class QueueCounts(msgspec.Struct, frozen=True):
 class TopologyChannel:
     """Manages exchanges, queues and bindings on a dedicated channel. Exclusive queues belong to `link`."""
 
-    def __init__(self, link: Link, queue_type: QueueType = "classic", *, patience_s: float = 0.0) -> None:
-        self._patience_s = patience_s
+    def __init__(self, link: Link, queue_type: QueueType = "classic", *, min_timeout_s: float = 0.0) -> None:
+        self._min_timeout_s = min_timeout_s
         self._queue_type = queue_type
         self._link = link
         self._channel: AmqpChannel | None = None
@@ -77,7 +77,7 @@ class TopologyChannel:
     async def open(self) -> AmqpChannel:
         """Return the channel, opening it if necessary. Every other method does this itself."""
         if self._channel is None or self._channel.is_closed:
-            self._channel = await self._link.open_channel(patience_s=self._patience_s)
+            self._channel = await self._link.open_channel(min_timeout_s=self._min_timeout_s)
         return self._channel
 
     async def _call(self, what: str, method: str, **arguments: Any) -> Any:

@@ -44,7 +44,7 @@ ELECTION_LIMIT_S = 10.0
 DRAIN_LIMIT_S = 10.0
 """The retry is abandoned if other messages stay in flight for this long."""
 STALL_LIMIT_S = 10
-NUDGE_AFTER_S = 2
+EMPTY_PUBLISH_AFTER_S = 2
 PROBE_REUSE_S = 2.0
 _POLL_S = 0.01
 _REFUSALS = (PublishStatus.NACKED, PublishStatus.UNROUTABLE)
@@ -236,7 +236,7 @@ class SessionPublisher:
                 if self._is_quorum:
                     await self._watch_for_stall(STALL_LIMIT_S, self._end_stalled)
                 elif self._link.software.is_lavinmq:
-                    await self._watch_for_stall(NUDGE_AFTER_S, self._nudge)
+                    await self._watch_for_stall(EMPTY_PUBLISH_AFTER_S, self._publish_empty)
                 else:
                     await self._refused.wait()
             if self._close_reason:
@@ -274,11 +274,11 @@ class SessionPublisher:
     def _end_stalled(self) -> None:
         self._on_lost(CallTimedOut(f"the broker did not confirm a message within {STALL_LIMIT_S} s"))
 
-    def _nudge(self) -> None:
+    def _publish_empty(self) -> None:
         """Publish an empty message that reaches no queue, on an exchange to which this login may write."""
         _, oldest = next(iter(self._in_flight.values()))
         exchange = CONTROL if oldest.exchange == DLX else oldest.exchange  # a fanout exchange ignores the key
-        nudge = RawPublish(
+        empty = RawPublish(
             id=next(self._copy_ids),
             exchange=exchange,
             routing_key=_NOBODY,
@@ -289,7 +289,7 @@ class SessionPublisher:
             headers={},
             body=b"",
         )
-        self._write([nudge])
+        self._write([empty])
 
     async def _recover(self) -> None:
         """Replace the channel that the broker closed, and resend its messages ahead of new ones."""

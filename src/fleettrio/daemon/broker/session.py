@@ -44,7 +44,7 @@ _RESULT_CAPACITY = 65_536
 """Capacity of the result channel, in batches. It exceeds any publishing window, so filling it is a bug."""
 _EVENT_CAPACITY = 4_096
 _FIRST_OWN_ID = 2**62
-_UPKEEP_PATIENCE_S = 90.0
+_UPKEEP_TIMEOUT_S = 90.0
 """A call that times out ends the session. One that nobody waits for must not do so before the heartbeats would."""
 
 CLOSED = "the session is closed"
@@ -198,7 +198,7 @@ class AmqpSession:
 
     @functools.cached_property
     def _upkeep(self) -> TopologyChannel:
-        return TopologyChannel(self._declaring, self.queue_type, patience_s=_UPKEEP_PATIENCE_S)
+        return TopologyChannel(self._declaring, self.queue_type, min_timeout_s=_UPKEEP_TIMEOUT_S)
 
     def _is_consumed(self, queue: str) -> bool:
         return queue in self._consumers and bool(self._consumers[queue].tag)

@@ -31,7 +31,7 @@ class StandardLink(Protocol):
     settling: set[asyncio.Task[None]]
     publishing: set[asyncio.Task[None]]
 
-    async def call[T](self, what: str, coroutine: Coroutine[Any, Any, T], patience_s: float = 0.0) -> T: ...
+    async def call[T](self, what: str, coroutine: Coroutine[Any, Any, T], min_timeout_s: float = 0.0) -> T: ...
 
     def spawn(self, coroutine: Coroutine[Any, Any, None], tasks: set[asyncio.Task[None]]) -> asyncio.Task[None]: ...
 
@@ -40,9 +40,9 @@ class StandardChannel:
     """An implementation of `fleettrio.daemon.broker.connection.AmqpChannel` on aiormq."""
 
     def __init__(
-        self, link: StandardLink, channel: Channel, serial: int, on_results: ResultCallback | None, patience_s: float
+        self, link: StandardLink, channel: Channel, serial: int, on_results: ResultCallback | None, min_timeout_s: float
     ) -> None:
-        self._patience_s = patience_s
+        self._min_timeout_s = min_timeout_s
         self._link = link
         self._channel = channel
         self.serial = serial
@@ -60,7 +60,7 @@ class StandardChannel:
                 await asyncio.wait(self._link.settling)
             return await getattr(self._channel, method)(**arguments)
 
-        return await self._link.call(what, aio_call_after_acks(), self._patience_s)
+        return await self._link.call(what, aio_call_after_acks(), self._min_timeout_s)
 
     async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: DeliveryCallback) -> str:
         async def aio_deliver(message: DeliveredMessage) -> None:

@@ -1,4 +1,4 @@
-"""What an open session last found at its broker. `daemon.fleet.upkeep` looks, and `status` and the metrics read."""
+"""The latest state of a session's broker. `daemon.fleet.upkeep` records it for `status` and the metrics."""
 
 import trio
 
@@ -8,9 +8,9 @@ class BrokerSurvey:
 
     def __init__(self) -> None:
         self.problem, self.fix = "", ""
-        """What this host needs at the broker and cannot restore by itself, and the remedy."""
+        """The error for a part of the topology that this host cannot restore, and its remedy."""
         self.is_report_queue_unbound = False
-        """Whether this host, as the reporter, found no queue for a reported dead letter. No round can test that."""
+        """True if this host, as the reporter, found no queue for a reported dead letter. No round can test that."""
         self.waiting: int | None = None
         """The messages in this host's queues that the broker has not handed over."""
         self.unreported: int | None = None

@@ -31,7 +31,7 @@ from fleettrio.wire.signing import Parsed, Refusal
 
 FLUSH_INTERVAL_S = 0.25
 ALONE_S = 3600.0
-"""How long each presence message gets a packet of its own, after a broker has rejected a packet."""
+"""The time for which each presence message gets a packet of its own, after a broker has rejected a packet."""
 
 
 class PresenceFlood:
